@@ -670,3 +670,49 @@ fn new_files_of_a_directory_are_opened() {
     t.wait_text("entry 5");
     t.wait_text("6 \u{25cf}follow");
 }
+
+#[test]
+fn an_unattended_pane_reads_the_end_until_a_script_filters() {
+    const LINES: usize = 33 << 10;
+    let house = House::new();
+    let line = |number| {
+        format!(
+            "{:<1023}\n",
+            format!("2026-05-01T08:00:00Z INFO entry {number} of the log")
+        )
+    };
+    let path = house.file("app.log", &String::from_iter((1..=LINES).map(line)));
+    house.file(
+        "config/quarterdeck/layouts/logs.kdl",
+        &format!("layout {{ tab {{ pane kind=\"logs\" {{ path {path:?}; }}; }}; }}\n"),
+    );
+    house.ok(&["--layout", "logs", "attach", "-b", "main"]);
+    let wait_screen = |text: &str| {
+        until(text, || {
+            Some(house.act("dump-screen")).filter(|screen| screen.contains(text))
+        })
+    };
+    wait_screen(&format!("entry {LINES} "));
+    wait_screen("line \u{2212}1  (earlier lines");
+    let counters = std::fs::read_to_string(format!("/proc/{}/io", house.server_pid("main"))).unwrap();
+    let bytes_read: u64 = counters.split_whitespace().nth(1).unwrap().parse().unwrap();
+    assert!(bytes_read < 16 << 20, "{bytes_read}");
+    house.ok(&["action", "filter", "\"entry 7 of\""]);
+    wait_screen("entry 7 of the log");
+    wait_screen("line 7 ");
+}
+
+#[test]
+fn a_large_log_is_indexed_when_its_pane_gets_the_focus() {
+    let house = House::new();
+    let line = format!("{:<1023}\n", "2026-05-01T08:00:00Z INFO entry");
+    let path = house.file("app.log", &line.repeat(5 << 10));
+    house.file(
+        "config/quarterdeck/layouts/logs.kdl",
+        &format!("layout {{ tab {{ pane focus=#true; pane kind=\"logs\" {{ path {path:?}; }}; }}; }}\n"),
+    );
+    let t = house.term(&["--layout", "logs"], 120, 30);
+    t.wait_text("1,024+ (end only)");
+    house.act("focus-pane-id 2");
+    t.wait_text("5,120 \u{25cf}follow");
+}

@@ -255,7 +255,10 @@ def check_signal() -> None:
 def check_journal_and_kernel() -> None:
     if not shutil.which("journalctl") or not os.path.exists("/dev/kmsg"):
         return print("skipped: there is no journalctl or /dev/kmsg")
-    script = """[ "$(id -u)" = 0 ] || exit 0\nprintf '{"MESSAGE":"journal %s"}\\n' "$*"\nwhile sleep 1; do :; done"""
+    script = """[ "$(id -u)" = 0 ] || exit 0
+        case "$*" in *--follow*) ;; *) exec echo '{"MESSAGE":"an earlier boot","__CURSOR":"c1"}' ;; esac
+        printf '{"MESSAGE":"journal %s"}\\n' "$*"
+        while sleep 1; do :; done"""
     Path("journalctl").write_text(f"#!/bin/sh\n{script}\n")
     shell(f"chmod 755 journalctl; mount --bind journalctl {shutil.which('journalctl')}")
     shell("mknod -m 600 kmsg c 1 11; mount --bind kmsg /dev/kmsg")
@@ -269,7 +272,8 @@ def check_journal_and_kernel() -> None:
             assert until(lambda: "/dev/kmsg" in shell(f"ls -l /proc/{server}/fd || true"))
             wait_until_gone(terminal, "permission denied")
             open_pane("logs", "path=journal://shop.service")
-            terminal.wait("journal .*--follow --unit=shop.service")
+            terminal.wait("an earlier boot")
+            terminal.wait("journal .*--follow --after-cursor=c1")
             qd("action", "end-root-view")
             assert until(lambda: "/dev/kmsg" not in shell(f"ls -l /proc/{server}/fd || true"))
     finally:

@@ -175,6 +175,7 @@ SUITES = [
         replace(isolated("lint-ruff", ("ruff",)), installs=("ruff-fixtures",)),
     ]),
     *covering(fronts("logs", "pipeline"), [
+        Suite("journal-boots", f"{REAL}/journal_boots.py", programs=("journalctl", "/lib/systemd/systemd-journal-remote")),
         Suite("log-senders", "tests/real/senders.sh logger nginx", "tests/real/senders.sh",
               installs=("nginx", "rsyslogd", "opentelemetry")),
         Suite("prometheus", f"{REAL}/prometheus.py", programs=("prometheus",)),

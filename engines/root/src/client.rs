@@ -110,6 +110,15 @@ impl Connection {
         self.spawn(&Request::Journal(request))
     }
 
+    /// As [`Self::journal`], with [`JournalRequest::history_arguments`].
+    pub fn journal_history(
+        &self,
+        request: JournalRequest,
+        limit: Option<u32>,
+    ) -> io::Result<(RootChild, [OwnedFd; 3])> {
+        self.spawn(&Request::JournalHistory(request, limit))
+    }
+
     /// Starts a supervised `qd probe`. Returns it with its standard input, output and error.
     pub fn probe(&self, request: ProbeRequest) -> io::Result<(RootChild, [OwnedFd; 3])> {
         self.spawn(&Request::Probe(request))

@@ -38,6 +38,8 @@ pub(crate) enum Request {
     Why,
     /// Returns the pipes of a child, and later its exit status.
     Worker(Worker),
+    /// As `Journal`, for [`JournalRequest::history_arguments`].
+    JournalHistory(JournalRequest, Option<u32>),
 }
 
 /// A hidden command of `qd` that serves one pane on its standard input and output. It takes no arguments.
@@ -96,6 +98,9 @@ pub struct JournalRequest {
 
 impl JournalRequest {
     /// Returns the arguments of `journalctl`. Without `follows`, it exits at the end of the journal.
+    ///
+    /// With `follows`, systemd 250 and later print only the current boot. If the cursor is from another boot, other
+    /// versions start with its own entry, which the caller has to drop.
     #[must_use]
     pub fn arguments(&self, follows: bool) -> Vec<String> {
         // The whole journal of a machine may be gigabytes.
@@ -103,10 +108,35 @@ impl JournalRequest {
         let history = if is_limited { "--lines=10000" } else { "--no-tail" };
         let mut words = Vec::from([history, "--all", "--output=json"].map(str::to_owned));
         words.extend(follows.then(|| "--follow".to_owned()));
-        words.extend(self.cursor.as_ref().map(|cursor| format!("--after-cursor={cursor}")));
+        // `--after-cursor` skips the first entry that it finds, which would be the first of the current boot.
+        words.extend(self.cursor.as_ref().map(|cursor| {
+            if follows && is_from_other_boot(cursor) {
+                format!("--cursor={cursor}")
+            } else {
+                format!("--after-cursor={cursor}")
+            }
+        }));
         words.extend((!self.unit.is_empty()).then(|| format!("--unit={}", self.unit)));
         words
     }
+
+    /// Returns the arguments with which `journalctl` prints the entries of all boots, or the last `limit`, and exits.
+    #[must_use]
+    pub fn history_arguments(&self, limit: Option<u32>) -> Vec<String> {
+        let mut words = self.arguments(false);
+        if let Some(limit) = limit {
+            words.retain(|word| word != "--no-tail");
+            words.insert(0, format!("--lines={limit}"));
+        }
+        words
+    }
+}
+
+/// Returns whether a cursor of the journal names a boot other than the current one.
+fn is_from_other_boot(cursor: &str) -> bool {
+    let current = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let boot = cursor.split(';').find_map(|field| field.strip_prefix("b="));
+    boot.is_some_and(|boot| boot != current.trim().replace('-', ""))
 }
 
 /// The built-in probes. `object` is left out, since it loads the caller's code into the kernel.

@@ -9,6 +9,7 @@ use qd_core::Record;
 
 use crate::format::level::Level;
 use crate::format::{CONTINUES, MAX_ENTRY_BYTES, Profile, Reader};
+use crate::holes::HoleMap;
 use crate::index::BLOCK;
 use crate::split::Split;
 use crate::store::Store;
@@ -32,6 +33,8 @@ pub(crate) struct Lines {
     pub data: Bytes,
     /// The offset of `data` in the source.
     pub offset: u64,
+    /// Converts that to an offset in the file.
+    pub holes: Arc<HoleMap>,
     pub list: Vec<Line>,
     /// The source's length when this block was read.
     pub upto: u64,
@@ -113,6 +116,7 @@ impl Lines {
         Ok(Lines {
             profile: Arc::clone(&reader.profile),
             offset: split.offset + u64::from(first),
+            holes: store.holes.map(),
             data: if list.is_empty() {
                 Bytes::new()
             } else {

@@ -1,7 +1,6 @@
 //! Finds the log files in a directory and watches for new ones.
 
 use std::collections::HashSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +42,15 @@ pub(crate) struct Directory {
     next_empty_check: Instant,
     /// The earliest time of the next listing.
     next_listing: Instant,
+}
+
+/// The origin of the archives that a listing finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NewArchives {
+    /// Rotation has added them, so they are closed again after a day.
+    Rotated,
+    /// See [`Shared::postpones`].
+    Postponed,
 }
 
 #[derive(Default)]
@@ -132,7 +140,7 @@ fn list(path: &Path, view: &Shared) -> Result<Listing> {
 /// Whether a file is a log, by its name or its first bytes. Fails if it cannot be read.
 fn is_log(path: &Path, name: &str) -> std::io::Result<bool> {
     let mut head = [0; 512];
-    let got = files::open(path)?.read(&mut head)?;
+    let got = qd_os::sparse::read_head(&files::open(path)?, &mut head)?;
     Ok(is_log_name(name) || crate::decode::is_text(&head[..got]))
 }
 
@@ -154,6 +162,13 @@ impl Directory {
     /// Adds the log files of a directory to a view, and returns their source numbers. It fails only if none can be opened.
     pub(crate) fn open(path: &Path, view: &Arc<Shared>) -> Result<Vec<u32>> {
         let mut listing = list(path, view)?;
+        let (postponed, others): (Vec<_>, Vec<_>) =
+            listing.files.iter().cloned().partition(|file| view.postpones(file));
+        // A directory of large archives alone has no end to show.
+        let has_postponed = !postponed.is_empty() && !others.is_empty();
+        if has_postponed {
+            listing.files = others;
+        }
         let is_eager = view.is_for_queries || listing.files.len() <= MAX_EAGER_FILES;
         let (mut ids, mut first_error) = (Vec::new(), None);
         for file in &listing.files {
@@ -177,7 +192,11 @@ impl Directory {
             return Err(first_error.unwrap_or_else(|| Error::EmptyDirectory(path.to_owned())));
         }
         if !view.is_for_queries {
-            view.directories.lock().push(Directory::new(path.to_owned(), &listing));
+            let mut directories = view.directories.lock();
+            directories.push(Directory::new(path.to_owned(), &listing));
+            if has_postponed {
+                view.set_closed_archives(true);
+            }
         }
         listing.skipped.into_iter().for_each(|text| view.report_skipped(text));
         view.sources_added();
@@ -222,9 +241,19 @@ impl Directory {
         let Some(changed) = files::metadata(&self.path).ok().and_then(|meta| meta.modified) else {
             return;
         };
-        if self.changed == Some(changed) && !self.is_filled(now) {
-            return;
+        if self.changed != Some(changed) || self.is_filled(now) {
+            self.open_new_files(view, changed, NewArchives::Rotated);
         }
+    }
+
+    /// Opens the archives that were postponed, with any other new files.
+    pub(crate) fn open_archives(&mut self, view: &Arc<Shared>) {
+        self.open_new_files(view, SystemTime::now(), NewArchives::Postponed);
+    }
+
+    /// Lists the directory, whose modification time is `changed`, and opens the files that are new.
+    fn open_new_files(&mut self, view: &Arc<Shared>, changed: SystemTime, archives: NewArchives) {
+        let now = Instant::now();
         let Ok(listing) = list(&self.path, view) else {
             return;
         };
@@ -259,11 +288,16 @@ impl Directory {
                 self.undecided.push((path, meta.len));
                 continue;
             }
+            if view.postpones(&path) {
+                view.set_closed_archives(true);
+                continue;
+            }
             self.seen.insert(item);
-            let inserted = if is_archive {
+            let inserted = if is_archive && archives == NewArchives::Rotated {
                 view.insert_copy(
                     &path,
                     view.take_released(&path),
+                    None,
                     Rank::from_name(&path.to_string_lossy()),
                 )
             } else {

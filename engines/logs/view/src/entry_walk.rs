@@ -149,7 +149,8 @@ impl<'v> EntryWalk<'v> {
             } else if count == 0 {
                 break;
             }
-            (starts[n].position, starts[n].offset) = ((first.pos.block, first.pos.line as usize), first.offset);
+            starts[n].position = (first.pos.block, first.pos.line as usize);
+            starts[n].offset = first.store_offset;
         }
         Ok(starts)
     }

@@ -83,6 +83,9 @@ impl View {
     ) -> Result<Job<u64>> {
         let view = self.clone();
         self.job(move |shared, cancelled| {
+            if format != ExportFormat::Raw {
+                view.wait_for_postponed(cancelled)?;
+            }
             let (mut encoder, mut walk, mut seen) = (EntryEncoder::new(format), EntryWalk::new(shared), HashSet::new());
             let (mut count, mut out) = (0, encoder.header());
             for pos in lines {

@@ -208,6 +208,7 @@ impl View {
     pub fn search(&self, pattern: Option<Pattern>) {
         let shared = self.shared();
         let matcher = pattern.map(|pattern| {
+            self.index_all();
             let mut next = shared.edit.lock();
             *next += 1;
             let text = pattern.text().to_owned();
@@ -228,7 +229,11 @@ impl View {
             Target::Fits(predicate) => Arc::new(Matcher::predicate(0, String::new(), predicate, (i64::MIN, i64::MAX))),
             Target::Hit => self.shared().search_matcher().ok_or(Error::NoSuch("search"))?,
         };
-        self.job(move |view, cancelled| find(view, &matcher, from, forward, cancelled))
+        let view = self.downgrade();
+        self.job(move |shared, cancelled| {
+            view.upgrade().ok_or(Error::Cancelled)?.wait_for_archives(cancelled)?;
+            find(shared, &matcher, from, forward, cancelled)
+        })
     }
 
     /// Blocks until the snapshot satisfies `wanted` or the timeout expires. Do not call this on the UI thread.

@@ -175,6 +175,8 @@ pub(crate) struct Index {
     pub known: usize,
     /// The number of lines in indexed chunks.
     pub lines: u64,
+    /// The first chunk of the tail: the end that a file had when it was first read, and all that was appended since.
+    pub tail_start: usize,
     /// The first retained block. Live sources and streams evict old ones.
     pub first_block: u64,
     /// The number of lines before that block.

@@ -157,6 +157,7 @@ impl Ring {
         let mut lines = Lines {
             upto: total,
             offset: block * BLOCK_RECORDS,
+            holes: Arc::default(),
             carry: NONE,
             profile: Profile::plain(),
             data: Bytes::new(),

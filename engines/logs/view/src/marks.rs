@@ -171,7 +171,7 @@ impl View {
         Ok(lines.list.get(pos.line as usize).map(|line| MarkKey {
             device,
             inode,
-            offset: lines.offset + u64::from(line.start),
+            offset: lines.holes.file_offset(lines.offset + u64::from(line.start)),
         }))
     }
 
@@ -185,7 +185,8 @@ impl View {
             return Ok(None);
         };
         let index = source.index();
-        let block = key.offset >> BLOCK_SHIFT;
+        let offset = source.holes().store_offset(key.offset);
+        let block = offset >> BLOCK_SHIFT;
         if block >= index.blocks {
             return Ok(None);
         }
@@ -193,7 +194,7 @@ impl View {
         let found = lines
             .list
             .iter()
-            .position(|line| lines.offset + u64::from(line.start) == key.offset);
+            .position(|line| lines.offset + u64::from(line.start) == offset);
         Ok(found.map(|line| Pos {
             source: source.id,
             generation: index.generation,

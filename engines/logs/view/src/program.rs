@@ -34,6 +34,15 @@ pub fn is_location(text: &str) -> bool {
         .is_some_and(|(scheme, _)| !scheme.is_empty() && scheme.bytes().all(|c| c.is_ascii_alphanumeric()))
 }
 
+/// The entries with which a journal starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    All,
+    /// The last ones, if it is followed.
+    Recent,
+    Since(Timestamp),
+}
+
 /// The way in which a location is read.
 #[derive(Debug)]
 enum CommandSpec {
@@ -55,7 +64,7 @@ fn words(list: &[&str]) -> Vec<String> {
     list.iter().map(|word| (*word).to_owned()).collect()
 }
 
-fn command_spec(location: &str, since: Option<Timestamp>) -> Result<CommandSpec> {
+fn command_spec(location: &str, history: History) -> Result<CommandSpec> {
     let error_for = |reason: &str| Error::Location {
         location: location.to_owned(),
         reason: reason.to_owned(),
@@ -80,7 +89,7 @@ fn command_spec(location: &str, since: Option<Timestamp>) -> Result<CommandSpec>
         "journal" => {
             let mut request = qd_root::JournalRequest::default();
             rest.clone_into(&mut request.unit);
-            Ok(CommandSpec::Command(Position::Journal(request, since)))
+            Ok(CommandSpec::Command(Position::Journal(request, history)))
         }
         "ssh" => {
             let url = Url::parse(location).filter(|url| url.path.len() > 1);
@@ -100,6 +109,8 @@ pub(crate) struct PipeState {
     pub(crate) origin: Arc<origin::Origin>,
     /// The part of the log that the program cannot read, although it runs.
     pub(crate) omission: Mutex<Option<String>>,
+    /// Whether [`History::Recent`] has left out entries.
+    pub(crate) lacks_history: AtomicBool,
     changed: Wake,
     /// The process group of the running program. Its leader is reaped only after this is cleared.
     group: Mutex<Option<Pid>>,
@@ -117,6 +128,7 @@ impl PipeState {
             status: FollowStatus::new(Arc::clone(&changed)),
             origin: Arc::default(),
             omission: Mutex::default(),
+            lacks_history: AtomicBool::new(false),
             changed,
             group: Mutex::default(),
             spares_group: AtomicBool::new(false),
@@ -211,15 +223,14 @@ impl Read for Outcome {
     }
 }
 
-/// Starts to read a location, and returns its text. Unless it `follows`, that ends with what the log has now. A
-/// journal is read from `since`.
+/// Starts to read a location, and returns its text. Unless it `follows`, that ends with what the log has now.
 pub(crate) fn start(
     location: &str,
-    since: Option<Timestamp>,
+    history: History,
     follows: bool,
     state: &Arc<PipeState>,
 ) -> Result<Box<dyn Read + Send>> {
-    let spec = command_spec(location, since)?;
+    let spec = command_spec(location, history)?;
     let name = spec.argv().into_iter().next().unwrap_or_default();
     let error_for = |reason: String| Error::Location {
         location: location.to_owned(),
@@ -271,7 +282,9 @@ mod tests {
     use super::*;
 
     fn argv(location: &str) -> Vec<String> {
-        command_spec(location, None).map(|spec| spec.argv()).unwrap_or_default()
+        command_spec(location, History::All)
+            .map(|spec| spec.argv())
+            .unwrap_or_default()
     }
 
     #[test]
@@ -279,11 +292,12 @@ mod tests {
         assert_eq!(argv("docker://web-1"), ["docker", "logs", "-ft", "web-1"]);
         assert_eq!(argv("journal://nginx").last().unwrap(), "--unit=nginx");
         assert!(!argv("journal://").iter().any(|w| w.starts_with("--unit")));
-        let since = command_spec("journal://", Some(Timestamp(5_900_000_000)))
+        let since = command_spec("journal://", History::Since(Timestamp(5_900_000_000)))
             .unwrap()
             .argv();
         assert_eq!(since.last().unwrap(), "--since=@5");
-        let Ok(CommandSpec::Ssh(host, path)) = command_spec("ssh://ops@[::1]:2222/var/log/it's.log", None) else {
+        let Ok(CommandSpec::Ssh(host, path)) = command_spec("ssh://ops@[::1]:2222/var/log/it's.log", History::All)
+        else {
             panic!("not a remote file");
         };
         assert_eq!(
@@ -307,7 +321,7 @@ mod tests {
             "ssh://host/a\nb",
             "gopher://x",
         ] {
-            let error = command_spec(bad, None).unwrap_err().to_string();
+            let error = command_spec(bad, History::All).unwrap_err().to_string();
             assert!(error.contains(bad.split('\n').next().unwrap()), "{error}");
         }
         assert!(is_location("docker://x") && !is_location("/var/log/x") && !is_location("a/b://x"));

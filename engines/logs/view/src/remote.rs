@@ -50,7 +50,7 @@ impl View {
             .iter()
             .filter(|source| source.is_in_place() || source.copied.is_some());
         Vec::from_iter(files.filter_map(|source| {
-            let ((generation, offset), head) = (tail.next_offset(source.id)?, source.head());
+            let ((generation, offset), head) = (tail.next_offset(source)?, source.head());
             (source.index().generation == generation).then(|| TailPosition {
                 source: source.id,
                 generation,

@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use qd_root::files;
 
+use crate::holes::HoleMap;
 use crate::order::{Age, Rank};
 use crate::shared::Shared;
 use crate::source::{Kind, Source};
@@ -25,6 +26,14 @@ const MAX_CANDIDATES: usize = 4;
 const MAX_CLOSED: usize = crate::MAX_SOURCES;
 /// The number of closed files whose archives are awaited. A directory opens those at its next listing.
 const MAX_RELEASED: usize = 256;
+
+/// The state of a file before its truncation, by which its copy is found and continued.
+#[derive(Debug)]
+pub(crate) struct Truncation {
+    pub head: Vec<u8>,
+    pub len: u64,
+    pub holes: Arc<HoleMap>,
+}
 
 /// Returns the hash by which a closed file is recognised. Its first bytes themselves would add up over the rotations.
 fn fingerprint(head: &[u8]) -> u64 {
@@ -78,7 +87,8 @@ fn has_end_of(source: &Source, path: &Path) -> bool {
     let (store, len) = (store.load(), file.metadata().map_or(0, |meta| meta.len()));
     let from = len.saturating_sub(END_BYTES);
     let mut ends = [vec![0; (len - from) as usize], vec![0; (len - from) as usize]];
-    let is_read = file.read_exact_at(&mut ends[0], from).is_ok() && store.read_at(&mut ends[1], from).is_ok();
+    let is_read =
+        file.read_exact_at(&mut ends[0], from).is_ok() && store.read_at_file_offset(&mut ends[1], from).is_ok();
     // If the source has just been truncated, `follow_truncation` opens the copy.
     is_read && ends[0] == ends[1] || source.is_rewritten()
 }
@@ -145,7 +155,8 @@ impl Shared {
         if released.len() >= MAX_RELEASED {
             released.remove(0);
         }
-        released.push((fingerprint(&source.head()), source.index().len));
+        let file_len = source.holes().file_offset(source.index().len);
+        released.push((fingerprint(&source.head()), file_len));
     }
 
     /// Returns the number of bytes of an archive that were read from such a file, and so are not new to a tail.
@@ -177,8 +188,9 @@ impl Shared {
         paths.drain(first..).filter(|path| is_later(path)).collect()
     }
 
-    /// Opens the copy that logrotate's `copytruncate` made of a source, which had these first bytes and this length.
-    pub(crate) fn follow_truncation(self: &Arc<Self>, source: &Source, head: &[u8], len: u64) {
+    /// Opens the copy that logrotate's `copytruncate` made of a source.
+    pub(crate) fn follow_truncation(self: &Arc<Self>, source: &Source, before: &Truncation) {
+        let head = before.head.as_slice();
         let Some(log) = source.path() else { return };
         let age = Age::Copy {
             original: source.id,
@@ -201,12 +213,12 @@ impl Shared {
                 && (is_compressed(&path.to_string_lossy()) && !self.has_other_with_head(source, head)
                     || !self.has_lines_of(&path))
                 && let Ok(copy) = self
-                    .insert_copy(&path, len, rank.clone())
+                    .insert_copy(&path, before.len, Some(&before.holes), rank.clone())
                     .and_then(|id| self.source(id))
             {
                 for later in self.missed_rotations(&copy, &log) {
                     if !self.has_lines_of(&later)
-                        && let Err(error) = self.insert_copy(&later, 0, rank.clone())
+                        && let Err(error) = self.insert_copy(&later, 0, None, rank.clone())
                     {
                         source.fail(error.to_string());
                     }

@@ -56,6 +56,8 @@ pub struct Row {
     pub continues: bool,
     /// Whether the line was truncated to [`crate::MAX_LINE`].
     pub cut: bool,
+    /// The byte offset in the source, which leaves out holes.
+    pub(crate) store_offset: u64,
     pub(crate) bytes: Bytes,
     pub(crate) format: Option<Format>,
     pub(crate) record: Option<Record>,
@@ -67,10 +69,12 @@ impl Row {
     /// Returns the row of the line at `pos` in its block.
     pub(crate) fn new(source: &Source, lines: &Lines, pos: Pos, number: LineNumber) -> Option<Row> {
         let line = lines.list.get(pos.line as usize)?;
+        let store_offset = lines.offset + u64::from(line.start);
         Some(Row {
             pos,
             number,
-            offset: lines.offset + u64::from(line.start),
+            offset: lines.holes.file_offset(store_offset),
+            store_offset,
             time: source.timestamp(line.time),
             level: severity(line.level),
             continues: line.format == CONTINUES,

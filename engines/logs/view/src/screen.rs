@@ -172,6 +172,7 @@ impl View {
         if share >= 1.0 {
             return self.end();
         }
+        self.index_all();
         if let [source] = sources.as_slice() {
             let index = source.index();
             let span = index.blocks.saturating_sub(index.first_block);
@@ -190,6 +191,7 @@ impl View {
 
     /// Returns a source's line by number (from 1), ignoring filters. Clamps to the last indexed line.
     pub fn at_line(&self, source: u32, number: u64) -> Result<Option<Pos>> {
+        self.index_all();
         let source = self.shared().source(source)?;
         let index = source.index();
         let pos = |(block, line)| Pos {
@@ -361,6 +363,7 @@ impl View {
     /// Starts counting matches for a filter that is being typed ([`crate::Snapshot::preview`]) and returns its ID. The
     /// next call, or any filter change, ends the preview.
     pub fn preview(&self, kind: FilterKind, text: &str, predicate: SharedPredicate) -> u32 {
+        self.index_all();
         let shared = self.shared();
         let mut next = shared.edit.lock();
         let id = *next;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::entry::{EntryJoiner, EntryRows};
-use crate::entry_walk::EntryWalk;
+use crate::entry_walk::{EntryWalk, TailStart};
 use crate::error::Result;
+use crate::index::CHUNK_BLOCKS;
 use crate::row::Pos;
 use crate::source::Source;
 use crate::stamp::Missing;
@@ -182,7 +183,7 @@ impl View {
         let mut profiles = indexes.iter().filter_map(|index| index.profile.as_ref());
         if selection.tail.is_none()
             || indexes.iter().map(|index| index.len).sum::<u64>() <= SMALL_INPUT_BYTES
-            || profiles.any(|profile| profile.missing == Some(Missing::Date))
+            || profiles.any(|profile| profile.missing == Some(Missing::Date)) && !self.index_tails(selection)?
         {
             self.build_index(&|| false)?;
         }
@@ -196,6 +197,30 @@ impl View {
         }
         shared.changed();
         Ok(())
+    }
+
+    /// Indexes the tail of each source, and returns whether the selected entries are all in those.
+    fn index_tails(&self, selection: Selection) -> Result<bool> {
+        let shared = self.shared();
+        let sources = shared.sources();
+        if !shared.is_for_queries || sources.iter().all(|source| source.index().tail_start == 0) {
+            return Ok(false);
+        }
+        for source in sources.iter() {
+            // They are claimed first, because a file that keeps growing reopens its last chunk.
+            for claim in Vec::from_iter(std::iter::from_fn(|| source.claim_in_tail())) {
+                source.run(&claim, &|| false);
+            }
+        }
+        let starts = EntryWalk::new(shared).find_tail(selection.tail.unwrap_or(0), selection.before, &|_, _| false)?;
+        let is_indexed = |start: &TailStart| {
+            let source = shared.source(start.source);
+            source.is_ok_and(|source| start.position.0 / CHUNK_BLOCKS >= source.index().tail_start as u64)
+        };
+        let is_enough = starts.iter().all(is_indexed);
+        // Blocks that were read without the index may have the wrong date.
+        sources.iter().for_each(|source| shared.forget(source.id));
+        Ok(is_enough)
     }
 
     /// Visits the first `limit` entries that pass the filters.

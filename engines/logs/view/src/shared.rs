@@ -42,6 +42,10 @@ pub(crate) struct Shared {
     pub(crate) is_for_queries: bool,
     /// Whether it is for a [`crate::Follower`], which closes rotated files when it has read them.
     pub(crate) is_for_following: bool,
+    /// Present in a view from [`crate::View::tail_only`].
+    pub(crate) tail_only: Option<crate::tail_only::TailOnlyState>,
+    /// See [`crate::View::limit_journals`].
+    pub(crate) limits_journals: AtomicBool,
     /// Held while sources are checked for growth and rotation.
     pub(crate) polling: Mutex<()>,
     /// The clock offset that new sources get, in nanoseconds.
@@ -103,6 +107,8 @@ impl Shared {
         Shared {
             is_for_queries,
             is_for_following: false,
+            tail_only: None,
+            limits_journals: AtomicBool::new(false),
             polling: Mutex::default(),
             default_clock: 0.into(),
             stream_retention: u64::MAX.into(),
@@ -443,8 +449,19 @@ impl Shared {
     /// Opens new files in the watched directories, and returns whether there were any.
     pub(crate) fn poll_directories(self: &Arc<Self>) -> bool {
         let next_id = self.next_source.load(Ordering::Relaxed);
-        self.directories.lock().iter_mut().for_each(|d| d.poll(self));
-        self.next_source.load(Ordering::Relaxed) != next_id
+        let mut directories = self.directories.lock();
+        let opens_archives = self.has_closed_archives() && !self.is_tail_only();
+        for directory in directories.iter_mut() {
+            if opens_archives {
+                directory.open_archives(self);
+            } else {
+                directory.poll(self);
+            }
+        }
+        if opens_archives {
+            self.set_closed_archives(false);
+        }
+        opens_archives || self.next_source.load(Ordering::Relaxed) != next_id
     }
 
     /// Records that something in a directory was not opened.
@@ -535,7 +552,7 @@ impl Shared {
     fn build_snapshot(&self) -> Snapshot {
         let set = self.set();
         let mut snapshot = Snapshot {
-            indexed: true,
+            indexed: !self.has_closed_archives(),
             skipped: self.skipped.lock().clone(),
             ..Snapshot::default()
         };

@@ -1,5 +1,6 @@
 //! One source of lines: a file, an unpacked or spooled stream, or a ring of live records, with its index.
 
+mod indexing;
 mod retention;
 
 use std::path::PathBuf;
@@ -13,20 +14,22 @@ use qd_core::{Record, Timestamp};
 use crate::block::Lines;
 use crate::error::Result;
 use crate::format::{Extractor, Profile, Reader};
-use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Chunk, Index, TruncatedLines, scan};
+use crate::holes::HoleMap;
+use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Chunk, Index, TruncatedLines};
 use crate::live::Ring;
 use crate::order::Rank;
 use crate::resolve::Resolver;
-use crate::rotation::HEAD_BYTES;
+use crate::rotation::{HEAD_BYTES, Truncation};
 use crate::settings::SourceSettings;
-use crate::split::{MAX_LINE, Split};
+use crate::split::MAX_LINE;
 use crate::stamp::{Missing, NONE, SECOND};
 use crate::store::{Identity, Store};
+pub(crate) use indexing::Claim;
 
 /// Up to this length in bytes, a source is sampled again whenever it grows; after that, whenever it has doubled.
 const SMALL_BYTES: u64 = 4096;
-/// The number of bytes at the start of a chunk that are searched for its first time.
-const FIRST_TIME_BYTES: u64 = 16 << 10;
+/// The least number of bytes in the tail of a file. See [`Index::tail_start`].
+const MIN_TAIL_BYTES: u64 = 256 << 10;
 /// The maximum number of notes per source.
 const MAX_NOTES: usize = 16;
 
@@ -45,8 +48,8 @@ struct Work {
     published: Option<std::time::Instant>,
     /// The length at which the source was last sampled.
     sampled: u64,
-    /// The approximate start time of each chunk, used to complete partial timestamps.
-    start_times: Option<Arc<Vec<i64>>>,
+    /// The approximate start time of each chunk for which it was needed, used to complete partial timestamps.
+    start_times: Option<Arc<Vec<Option<i64>>>>,
     /// The last bytes before the known end, used to detect a rewrite.
     tail: Vec<u8>,
     /// The first bytes, used to recognise a copy.
@@ -67,14 +70,6 @@ impl Work {
         };
         differs(&self.tail, self.index.len - self.tail.len() as u64) || differs(&self.head, 0)
     }
-}
-
-/// A chunk that a thread is to index, and the state of its source then.
-pub(crate) struct Claim {
-    chunk: usize,
-    len: u64,
-    revision: u32,
-    profile: Arc<Profile>,
 }
 
 /// Returns the number of chunks that growth beyond `len` leaves unchanged. A chunk's last entry may end in the next block.
@@ -114,8 +109,8 @@ pub(crate) struct Source {
     pub rotated: AtomicBool,
     /// Whether the file that replaced it has been opened.
     pub is_replaced: AtomicBool,
-    /// The first bytes and the length before a truncation whose copy has not been looked for yet.
-    pub truncated: Mutex<Option<(Vec<u8>, u64)>>,
+    /// A truncation whose copy has not been looked for yet.
+    pub truncated: Mutex<Option<Truncation>>,
     /// For a copy that rotation made while the view was open, the number of its bytes that were read from the original.
     pub copied: Option<u64>,
     /// Whether a live source has unindexed records.
@@ -182,6 +177,13 @@ impl Source {
         match &self.kind {
             Kind::File(store) => store.load().identity,
             Kind::Live(_) => Identity::default(),
+        }
+    }
+
+    pub(crate) fn holes(&self) -> Arc<HoleMap> {
+        match &self.kind {
+            Kind::File(store) => store.load().holes.map(),
+            Kind::Live(_) => Arc::default(),
         }
     }
 
@@ -343,7 +345,8 @@ impl Source {
         let mut work = self.work.lock();
         // The length is final if it is read after this.
         let is_unpacking = !store.settled();
-        let status = store.status();
+        let holes = store.holes.map();
+        let mut status = store.status();
         let old = work.index.len;
         let is_added_archive = store.spill.is_some() && !is_unpacking && self.is_replaced.load(Ordering::Relaxed);
         work.obsolete_since = ((status.is_deleted || is_added_archive) && status.len == old)
@@ -362,11 +365,15 @@ impl Source {
         }
         let may_be_rewritten = store.spill.is_none() && (status.len > old || is_modified);
         if status.len < old || (may_be_rewritten && work.is_rewritten(store)) {
-            *self.truncated.lock() = Some((std::mem::take(&mut work.head), old));
+            store.holes.replace(Arc::default(), 0);
+            status.len = store.status().len;
             self.note(format!(
-                "file was truncated from {old} to {} bytes; reading from the start",
-                status.len
+                "file was truncated from {} to {} bytes; reading from the start",
+                holes.file_offset(old),
+                store.holes.map().file_offset(status.len)
             ));
+            let head = std::mem::take(&mut work.head);
+            *self.truncated.lock() = Some(Truncation { head, len: old, holes });
             let (generation, revision) = (work.index.generation + 1, work.index.revision + 1);
             *work = Work {
                 index: Index {
@@ -382,6 +389,9 @@ impl Source {
         }
         let old = work.index.len;
         store.set_len(status.len);
+        if old == 0 && store.spill.is_none() {
+            work.index.tail_start = (status.len.saturating_sub(MIN_TAIL_BYTES) / CHUNK) as usize;
+        }
         let has_ended = std::mem::replace(&mut work.index.is_unpacking, is_unpacking) && !is_unpacking;
         // Dropped bytes can be neither sampled nor indexed again.
         if work.index.first_block == 0 && (work.sampled < SMALL_BYTES || status.len >= 2 * work.sampled || has_ended) {
@@ -430,128 +440,6 @@ impl Source {
         true
     }
 
-    /// Takes the next chunk to index, from the tail on; `None` when there is nothing to do.
-    pub(crate) fn claim(&self) -> Option<Claim> {
-        let mut work = self.work.lock();
-        let chunk = work.todo.iter().rposition(|t| *t == ChunkStatus::Open)?;
-        work.todo[chunk] = ChunkStatus::Claimed;
-        Some(Claim {
-            chunk,
-            len: work.index.len,
-            revision: work.index.revision,
-            profile: work.index.profile.clone().unwrap_or_else(Profile::plain),
-        })
-    }
-
-    /// Returns the number of chunks that still need indexing.
-    pub(crate) fn open_chunks(&self) -> usize {
-        self.work
-            .lock()
-            .todo
-            .iter()
-            .filter(|t| **t != ChunkStatus::Done)
-            .count()
-    }
-
-    /// Indexes a claimed chunk. Returns whether a new index was published.
-    pub(crate) fn run(&self, claim: &Claim, cancel: &dyn Fn() -> bool) -> bool {
-        let Claim {
-            chunk, len, revision, ..
-        } = *claim;
-        let Kind::File(store) = &self.kind else { return false };
-        let store = store.load_full();
-        let result = self.scan(&store, claim, cancel);
-        let mut work = self.work.lock();
-        // Growth reopens a claimed chunk, so the other worker may have indexed it since, and it may even be dropped.
-        if work.index.revision != revision || work.todo[chunk] == ChunkStatus::Done {
-            return false;
-        }
-        let done = match result {
-            Ok(Some(done)) => done,
-            Ok(None) => {
-                work.todo[chunk] = ChunkStatus::Open;
-                return false;
-            }
-            Err(error) => {
-                self.fail(format!(
-                    "cannot read bytes {} to {}: {error}",
-                    chunk as u64 * CHUNK,
-                    (chunk as u64 + 1) * CHUNK
-                ));
-                Chunk::seal(Vec::new(), NONE)
-            }
-        };
-        work.index.chunks[chunk] = Some(Arc::new(done));
-        // The file grew while its last chunk was being indexed.
-        let short = len < work.index.len && chunk >= final_chunks(len);
-        work.todo[chunk] = if short { ChunkStatus::Open } else { ChunkStatus::Done };
-        let last = chunk + 1 == work.todo.len();
-        self.publish(&mut work, last)
-    }
-
-    fn scan(&self, store: &Store, claim: &Claim, cancel: &dyn Fn() -> bool) -> std::io::Result<Option<Chunk>> {
-        let Claim {
-            chunk, len, profile, ..
-        } = claim;
-        let run = |near| {
-            let found = scan(store, self.reader(store, profile, near), *chunk as u64, *len, cancel);
-            found.map(|found| found.map(|chunk| Chunk { near, ..chunk }))
-        };
-        let Some(missing) = profile.missing.filter(|_| is_incomplete(profile)) else {
-            return run(NONE);
-        };
-        let start_times = self.start_times(store, profile, *len);
-        let near = start_times.get(*chunk).copied().unwrap_or(NONE);
-        let Some(found) = run(near)? else { return Ok(None) };
-        // If the chunk now ends after what follows it, it spans more than one year or day, and started that much earlier.
-        let next = start_times
-            .get(chunk + 1)
-            .copied()
-            .filter(|next| *next != NONE)
-            .unwrap_or(store.modified());
-        let excess = found.last.saturating_sub(next) / SECOND - missing.tolerance();
-        if excess <= 0 || near == NONE {
-            return Ok(Some(found));
-        }
-        let periods = (excess - 1) / missing.period() + 1;
-        run(near.saturating_sub((periods * missing.period()).saturating_mul(SECOND)))
-    }
-
-    /// Returns the first time of each chunk, worked out backwards from the last change.
-    fn start_times(&self, store: &Store, profile: &Arc<Profile>, len: u64) -> Arc<Vec<i64>> {
-        let count = Index::chunk_count(len);
-        if let Some(start_times) = self
-            .work
-            .lock()
-            .start_times
-            .as_ref()
-            .filter(|start_times| start_times.len() >= count)
-        {
-            return Arc::clone(start_times);
-        }
-        let mut start_times = vec![NONE; count];
-        let mut limit = store.modified();
-        let first = (self.index().first_block / CHUNK_BLOCKS) as usize;
-        for (chunk, near) in start_times.iter_mut().enumerate().skip(first).rev() {
-            let start = chunk as u64 * CHUNK;
-            let Ok(split) = Split::read(store, start..start + FIRST_TIME_BYTES, len) else {
-                continue;
-            };
-            let mut reader = self.reader(store, profile, NONE);
-            reader.resolver.set_latest(limit);
-            let mut times = split.lines.iter().map(|line| {
-                reader.read(split.text(line), split.following(line), u64::from(line.start), true);
-                reader.entry.time
-            });
-            if let Some(time) = times.find(|time| *time != NONE) {
-                (*near, limit) = (time, time);
-            }
-        }
-        let start_times = Arc::new(start_times);
-        self.work.lock().start_times = Some(Arc::clone(&start_times));
-        start_times
-    }
-
     /// Reads one block.
     pub(crate) fn load(&self, index: &Index, block: u64) -> Result<Lines> {
         let store = match &self.kind {
@@ -562,11 +450,7 @@ impl Source {
         let chunk = (block / CHUNK_BLOCKS) as usize;
         let near = match index.chunks.get(chunk) {
             Some(Some(chunk)) => chunk.near,
-            _ if is_incomplete(&profile) => self
-                .start_times(&store, &profile, index.len)
-                .get(chunk)
-                .copied()
-                .unwrap_or(NONE),
+            _ if is_incomplete(&profile) => self.start_time(&store, &profile, index.len, chunk),
             _ => NONE,
         };
         let mut reader = self.reader(&store, &profile, near);

@@ -9,10 +9,11 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 
 use crate::error::{Error, Result};
+use crate::holes::HoleMap;
 use crate::order::Rank;
 use crate::settings::SourceSettings;
 use crate::shared::Shared;
-use crate::source::Source;
+use crate::source::{Kind, Source};
 use crate::store::{Store, UnpackOptions};
 use crate::view::MAX_SOURCES;
 
@@ -107,9 +108,19 @@ impl Shared {
         self.insert(source)
     }
 
-    /// Inserts a copy that rotation has made of a log, of which `copied` bytes were read before.
-    pub(crate) fn insert_copy(self: &Arc<Self>, path: &Path, copied: u64, rank: Rank) -> Result<u32> {
+    /// Inserts a copy that rotation has made of a log, of which `copied` bytes were read before. With the
+    /// original's `holes`, offsets mean the same in both, whether the copy is sparse, filled or compressed.
+    pub(crate) fn insert_copy(
+        self: &Arc<Self>,
+        path: &Path,
+        copied: u64,
+        holes: Option<&Arc<HoleMap>>,
+        rank: Rank,
+    ) -> Result<u32> {
         let mut source = self.open_source(path, None, path.display().to_string())?;
+        if let (Kind::File(store), Some(holes)) = (&source.kind, holes) {
+            store.load().holes.replace(Arc::clone(holes), copied);
+        }
         (source.copied, source.rank) = (Some(copied), rank);
         // The next copy with this name is found through its original.
         *source.is_replaced.get_mut() = true;

@@ -2,7 +2,7 @@
 //!
 //! A store is never mapped or read whole. A background thread unpacks compressed, converted and piped input into the
 //! temporary file, up to a limit, and partial data is readable at once. If a compressed file is corrupt, unpacking
-//! stops with a note and keeps the earlier data.
+//! stops with a note and keeps the earlier data. Offsets and lengths leave out a file's holes: see [`crate::holes`].
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::decode;
 use crate::error::{Error, Result};
+use crate::holes::Holes;
 use crate::spool::Spool;
 
 /// The modification time of a stream, which stands for the current time.
@@ -62,6 +63,7 @@ pub(crate) struct Store {
     /// When the file was last changed, in nanoseconds since 1970; [`STREAM`] for a stream.
     modified: AtomicI64,
     len: AtomicU64,
+    pub holes: Holes,
     pub spill: Option<Spill>,
 }
 
@@ -108,7 +110,13 @@ impl Store {
             return Store::spool(path, Box::new(file), unpacking);
         }
         let mut head = vec![0; decode::HEAD_BYTES];
-        let got = file.read_at(&mut head, 0).map_err(io_error(path))?;
+        // A hole has no signature of a compression or an encoding.
+        let starts_with_hole = matches!(qd_os::sparse::next_data(&file, 0), Ok(Some(1..)));
+        let got = if starts_with_hole {
+            0
+        } else {
+            file.read_at(&mut head, 0).map_err(io_error(path))?
+        };
         let identity = Identity {
             device: meta.dev(),
             inode: meta.ino(),
@@ -118,9 +126,11 @@ impl Store {
         if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
             return Store::unpack(path, Box::new(file), identity, modified(&meta), unpacking);
         }
+        let holes = Holes::default();
         Ok(Arc::new(Store {
             path: path.to_owned(),
-            len: AtomicU64::new(meta.len()),
+            len: AtomicU64::new(holes.measure(&file, meta.len())),
+            holes,
             backing: Backing::File(file),
             identity,
             origin: Default::default(),
@@ -155,6 +165,7 @@ impl Store {
             origin: Default::default(),
             modified: AtomicI64::new(modified),
             len: AtomicU64::new(0),
+            holes: Holes::default(),
             spill: Some(Spill::default()),
         });
         let weak = Arc::downgrade(&store);
@@ -208,6 +219,16 @@ impl Store {
 
     /// Reads until `buf` is full or the bytes end.
     pub(crate) fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let holes = self.holes.map();
+        qd_os::input::fill_with(buf, |rest, filled| {
+            let (file_offset, available) = holes.locate(offset + filled);
+            let count = available.min(rest.len() as u64) as usize;
+            self.read_at_file_offset(&mut rest[..count], file_offset)
+        })
+    }
+
+    /// As [`Store::read_at`], but holes count.
+    pub(crate) fn read_at_file_offset(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         qd_os::input::fill_with(buf, |rest, filled| match &self.backing {
             Backing::File(file) => file.read_at(rest, offset + filled),
             Backing::Spool(spool) => spool.read_at(rest, offset + filled),
@@ -222,7 +243,8 @@ impl Store {
     /// As [`Store::release`], but the writer may be a backlog ahead of `position` instead of `offset`.
     pub(crate) fn release_with_position(&self, offset: u64, position: u64) {
         if let Backing::Spool(spool) = &self.backing {
-            spool.release(offset, position);
+            let holes = self.holes.map();
+            spool.release(holes.file_offset(offset), holes.file_offset(position));
         }
     }
 
@@ -230,7 +252,7 @@ impl Store {
     pub(crate) fn status(&self) -> FileStatus {
         let Backing::File(file) = &self.backing else {
             return FileStatus {
-                len: self.len(),
+                len: self.holes.map().store_offset(self.len()),
                 moved: false,
                 is_deleted: false,
             };
@@ -239,7 +261,7 @@ impl Store {
             .metadata()
             .inspect(|meta| self.modified.store(modified(meta), Ordering::Relaxed));
         let is_unlinked = meta.as_ref().is_ok_and(|meta| meta.nlink() == 0);
-        let len = meta.map_or(0, |meta| meta.len());
+        let len = meta.map_or(0, |meta| self.holes.measure(file, meta.len()));
         let own = (self.identity.device, self.identity.inode);
         let current = qd_root::files::identity(&self.path);
         FileStatus {

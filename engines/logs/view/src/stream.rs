@@ -121,6 +121,7 @@ impl View {
     fn segments(&self, cancelled: &dyn Fn() -> bool) -> Result<Vec<Segment>> {
         let shared = self.shared();
         shared.finish_opening();
+        self.wait_for_postponed(cancelled)?;
         if shared.is_for_queries {
             self.wait_for(cancelled, |_| {
                 shared.sources().iter().all(|source| !source.index().is_unpacking)
@@ -206,7 +207,7 @@ impl View {
         Ok(())
     }
 
-    fn wait_for(&self, cancelled: &dyn Fn() -> bool, wanted: impl Fn(&Snapshot) -> bool) -> Result<()> {
+    pub(crate) fn wait_for(&self, cancelled: &dyn Fn() -> bool, wanted: impl Fn(&Snapshot) -> bool) -> Result<()> {
         while !self.wait_until(CANCEL_INTERVAL, &wanted) {
             if cancelled() {
                 return Err(Error::Cancelled);

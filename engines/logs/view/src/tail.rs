@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use qd_core::Timestamp;
 
 use crate::error::Result;
-use crate::index::BLOCK;
+use crate::index::{BLOCK, CHUNK};
 use crate::mask::{Mask, Neighbours};
 use crate::row::{LineNumber, Pos, Row};
 use crate::source::{Kind, Source};
@@ -67,9 +67,10 @@ impl Tail {
         }
     }
 
-    /// Returns the generation and next unread offset of a source.
-    pub(crate) fn next_offset(&self, source: u32) -> Option<(u32, u64)> {
-        self.done.get(&source).copied()
+    /// Returns the generation of a source, and the next unread offset in its file.
+    pub(crate) fn next_offset(&self, source: &Source) -> Option<(u32, u64)> {
+        let (generation, offset) = *self.done.get(&source.id)?;
+        Some((generation, source.holes().file_offset(offset)))
     }
 
     /// Returns the time from which the lines of programs and compressed files are new.
@@ -81,7 +82,7 @@ impl Tail {
     pub fn offsets(&self) -> HashMap<String, u64> {
         let offset = |source: &std::sync::Arc<Source>| match &source.kind {
             Kind::File(store) if store.load().spill.is_none() => {
-                Some((source.name.clone(), self.done.get(&source.id)?.1))
+                Some((source.name.clone(), self.next_offset(source)?.1))
             }
             _ => None,
         };
@@ -126,7 +127,11 @@ impl Tail {
         }
         if index.len - *done > MAX_BACKLOG_BYTES {
             let to = index.len - MAX_BACKLOG_BYTES / 2;
-            *passed += u64::from(!has_past) * (to - *done) / (index.len / index.lines.max(1)).max(1);
+            let indexed_bytes = index
+                .len
+                .saturating_sub((index.chunks.len() - index.known) as u64 * CHUNK);
+            let line_bytes = indexed_bytes.checked_div(index.lines).unwrap_or(index.len);
+            *passed += u64::from(!has_past) * (to - *done) / line_bytes.max(1);
             *done = to;
         }
         for block in (*done / BLOCK).max(index.first_block)..index.blocks {

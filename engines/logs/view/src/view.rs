@@ -14,7 +14,7 @@ use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::filter::{FilterState, PreviewState};
 use crate::format::Format;
-use crate::program::PipeState;
+use crate::program::{History, PipeState};
 use crate::settings::SourceRule;
 use crate::shared::Shared;
 use crate::source::Source;
@@ -202,7 +202,7 @@ impl View {
         View::start_threads(shared)
     }
 
-    fn start_threads(shared: Shared) -> Result<View> {
+    pub(crate) fn start_threads(shared: Shared) -> Result<View> {
         let shared = Arc::new(shared);
         crate::work::start(&shared).map_err(|error| Error::Io {
             path: PathBuf::from("a thread"),
@@ -260,9 +260,30 @@ impl View {
         self.add_program(&format!("journal://{unit}"), Some(since))
     }
 
+    /// Makes the journals of units that are added from now on start with their last 10,000 entries, as the followed
+    /// journal of the whole machine always does.
+    pub fn limit_journals(&self) {
+        self.shared().limits_journals.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a journal has reached that limit, so that its earlier entries were not read.
+    pub fn has_cut_journal(&self) -> bool {
+        let programs = self.shared().programs.lock();
+        programs
+            .iter()
+            .any(|(_, state)| state.lacks_history.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn add_program(&self, location: &str, since: Option<Timestamp>) -> Result<u32> {
         let running = PipeState::new(self.change_callback());
-        let reader = crate::program::start(location, since, !self.shared().is_for_queries, &running)?;
+        // The whole journal of a machine may be gigabytes.
+        let is_limited = location == "journal://" || self.shared().limits_journals.load(Ordering::Relaxed);
+        let history = match since {
+            Some(time) => History::Since(time),
+            None if is_limited => History::Recent,
+            None => History::All,
+        };
+        let reader = crate::program::start(location, history, !self.shared().is_for_queries, &running)?;
         let id = self
             .add_with_origin(location, reader, &running.origin)
             .inspect_err(|_| running.close())?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::block::{BlockKeys, Lines};
 use crate::error::Result;
-use crate::index::Index;
+use crate::index::{CHUNK_BLOCKS, Index};
 use crate::mask::Mask;
 use crate::order::{source_key, start_time};
 use crate::row::Pos;
@@ -250,8 +250,11 @@ impl Stream {
     pub(crate) fn bound(&mut self, view: &Shared, key: i64, after: bool) -> Result<(u64, usize)> {
         let key = key.saturating_sub(self.source.offset());
         let (mut low, mut high) = (self.index.first_block, self.index.blocks);
+        // Most searches end in the tail, and the blocks before it may not have been read yet.
+        let mut first_try = Some(self.index.tail_start as u64 * CHUNK_BLOCKS).filter(|_| !self.index.complete());
         while low < high {
-            let middle = low + (high - low) / 2;
+            let preferred = first_try.take().filter(|block| (low + 1..high).contains(block));
+            let middle = preferred.unwrap_or(low + (high - low) / 2);
             let top = match self.index.ceiling(middle) {
                 Some(top) => top,
                 None => {

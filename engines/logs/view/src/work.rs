@@ -96,9 +96,14 @@ fn next(view: &Shared) -> Option<Job> {
         return None;
     }
     let sources = view.sources();
+    let claim = if view.is_tail_only() {
+        Source::claim_in_tail
+    } else {
+        Source::claim
+    };
     // The tails of all sources before the middles of any.
     for source in sources.iter().filter(|s| s.index().known == 0) {
-        if let Some(claim) = source.claim() {
+        if let Some(claim) = claim(source) {
             return Some(Job::Index(Arc::clone(source), claim));
         }
     }
@@ -106,7 +111,7 @@ fn next(view: &Shared) -> Option<Job> {
         return Some(job);
     }
     for source in sources.iter() {
-        if let Some(claim) = source.claim() {
+        if let Some(claim) = claim(source) {
             return Some(Job::Index(Arc::clone(source), claim));
         }
     }
@@ -304,8 +309,8 @@ pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
             view.forget(source.id);
         }
         let truncated = source.truncated.lock().take();
-        if let Some((head, len)) = truncated {
-            view.follow_truncation(source, &head, len);
+        if let Some(before) = truncated {
+            view.follow_truncation(source, &before);
         }
         if source.rotated.load(Ordering::Relaxed) && !source.is_replaced.swap(true, Ordering::Relaxed) {
             view.follow_rotation(source);

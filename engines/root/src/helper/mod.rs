@@ -116,6 +116,10 @@ fn handle(request: Request, channel: &Channel, host: Option<HostHandler>) -> io:
             send_file(fd.into())
         }
         Request::Journal(request) => child::run(Command::new("journalctl").args(request.arguments(true)), channel),
+        Request::JournalHistory(request, limit) => child::run(
+            Command::new("journalctl").args(request.history_arguments(limit)),
+            channel,
+        ),
         Request::Probe(request) => {
             let mut command = Command::new("/proc/self/exe");
             command.arg0("qd").arg("probe");

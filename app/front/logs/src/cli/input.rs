@@ -17,6 +17,7 @@ use qd_os::text::escape_line;
 use qd_pane::service_logs::{LogExtent, LogReader};
 
 use super::args::{InputArgs, ReadingArgs};
+use crate::services::JOURNAL;
 
 /// The exit status when a part of the input or of the result was left out.
 pub(super) const EXIT_INCOMPLETE: u8 = 3;
@@ -129,6 +130,13 @@ impl<'a> Input<'a> {
         for path in &args.paths {
             match crate::services::reader(cli.fronts, path) {
                 Some(reader) => add_from_reader(&view, reader, path, extent)?,
+                // Without a start, the followed journal has only its last entries.
+                None if path == JOURNAL
+                    && extent == LogExtent::Followed
+                    && let Some(since) = &args.time.since =>
+                {
+                    view.add_journal("", since.resolve(now().at)).map_err(Failure::failed)?;
+                }
                 None => drop(view.add_location(path).map_err(Failure::failed)?),
             }
         }

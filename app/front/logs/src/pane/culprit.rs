@@ -121,6 +121,11 @@ impl Follower {
         !self.subscription.has_system_log || matches!(*self.target, LogTarget::Hidden(_))
     }
 
+    /// Returns whether the pane's filter is one that did not come with the shown log.
+    pub(super) fn is_users_filter(&self, filter: &str) -> bool {
+        !filter.is_empty() && filter != self.filter
+    }
+
     /// Finds the machine's logs again, and has the target opened again, after the user's access has changed.
     pub(super) fn reset(&mut self) {
         if !self.is_home_named {
@@ -177,8 +182,7 @@ impl LogView {
     }
 
     fn is_in_use(&self, follower: &Follower, cx: &Context) -> bool {
-        let filter = self.filter_text();
-        let is_narrowed = self.search.is_some() || !filter.is_empty() && filter != follower.filter;
+        let is_narrowed = self.search.is_some() || follower.is_users_filter(&self.filter_text());
         let is_reading = !self.nav.is_following || cx.is_detail_open() || cx.tab() != LINES;
         is_narrowed || self.job.is_some() || cx.has_dialog() || cx.time().is_some() || follower.is_focused && is_reading
     }
@@ -189,6 +193,8 @@ impl LogView {
             for path in locations.iter().filter(|location| !is_location(location)) {
                 qd_os::blocking::check_responds(path).map_err(|error| format!("cannot open {path}: {error}"))?;
             }
+            let is_culprit = |follower: &Follower| locations != follower.home && !follower.is_focused;
+            self.feeds.context.limits_journals = self.follower.as_ref().is_some_and(is_culprit);
             let previous = std::mem::replace(&mut self.locations, locations);
             if let Err(error) = self.reopen(cx) {
                 self.locations = previous;

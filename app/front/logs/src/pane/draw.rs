@@ -22,6 +22,7 @@ use super::{
     service::ServiceState,
     show_error,
     sources::exit_message,
+    tail_only::UNREAD_NOTICE,
 };
 use crate::layout::{Printable, Run, Text, Tone, from_column, source_color, wrap};
 
@@ -132,6 +133,7 @@ impl LogView {
                 return;
             }
         };
+        self.index_for_screen(&screen);
         self.arrange_rows(&screen);
         self.drawn_text.clear();
         let groups = is_folded.then(|| fold(&self.row_cache.lines, lines.h.into()));
@@ -212,6 +214,9 @@ impl LogView {
             }
             0 if self.locations.is_empty() => "No readable system log. o opens a file.".to_owned(),
             _ if snapshot.sources.is_empty() => "No log is open. o opens one, r reopens the previous ones.".to_owned(),
+            1.. if self.logs.has_postponed_lines() => {
+                format!("0 of the last {lines} lines pass the filters, and {UNREAD_NOTICE}.")
+            }
             _ if !snapshot.indexed => format!("Indexing: {:.0}% done.", snapshot.progress * 100.0),
             0 if exits.is_empty() => {
                 let reasons = self.interruptions().into_iter().take(3);
@@ -362,7 +367,12 @@ impl LogView {
             rest = Rect::new(rest.x, rest.y + height, rest.w, rest.h - height);
         }
         if screen.pending {
-            canvas.text(rest, "loading\u{2026}", Role::TextDim);
+            let is_postponed = self.logs.has_postponed_lines();
+            canvas.text(
+                rest,
+                if is_postponed { UNREAD_NOTICE } else { "loading\u{2026}" },
+                Role::TextDim,
+            );
         }
     }
 

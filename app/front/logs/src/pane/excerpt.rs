@@ -1,7 +1,7 @@
 //! Limits the cost of a log that the pane opened by itself.
 //!
-//! A culprit's log may be huge or flooding, and the machine is already in trouble. Until a user turns to the pane, it then
-//! shows a copy of the last lines instead of indexing and recording the log.
+//! A culprit's log may be flooding, and the machine is already in trouble. Until a user turns to the pane, it then shows
+//! a copy of the last lines instead of indexing and recording the log. Of a unit's journal, it reads only the end.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,6 @@ use qd_logs_view::{Anchor, Snapshot, SourceState, is_location};
 
 use super::{Context, Fallible, LogView, sources};
 
-const MAX_BYTES: u64 = 256 << 20;
 const MAX_BYTES_PER_SECOND: f64 = 128.0 * 1024.0;
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
 const EXCERPT_LINES: usize = 200;
@@ -40,9 +39,6 @@ impl ExcerptState {
         };
         let current = snapshot.sources.iter().filter(is_current);
         let lengths: BTreeMap<_, _> = current.map(|source| (source.id, source.len)).collect();
-        if !snapshot.indexed && lengths.values().sum::<u64>() > MAX_BYTES {
-            return true;
-        }
         if matches!(&self.lengths, Some((time, old)) if !old.is_empty() && now - *time < RATE_INTERVAL) {
             return false;
         }
@@ -55,6 +51,11 @@ impl ExcerptState {
 }
 
 impl LogView {
+    fn reopen_whole(&mut self, cx: &mut Context) -> Fallible {
+        self.feeds.context.limits_journals = false;
+        self.reopen(cx)
+    }
+
     /// Switches between a culprit's log and its excerpt.
     pub(super) fn limit_unattended_log(&mut self, cx: &mut Context) -> Fallible {
         let is_unattended = self.shows_unattended_culprit(cx);
@@ -62,11 +63,13 @@ impl LogView {
             // If the files cannot be opened again, the excerpt stays with its label until the next visit.
             let was_attended = std::mem::replace(&mut self.excerpt.is_attended, !is_unattended);
             let is_new_visit = !is_unattended && !was_attended;
-            return if is_new_visit { self.reopen(cx) } else { Ok(()) };
+            return if is_new_visit { self.reopen_whole(cx) } else { Ok(()) };
         }
         if !is_unattended {
             self.excerpt.lengths = None;
-            return Ok(());
+            // Reopening would cancel a job.
+            let lacks_history = self.feeds.context.limits_journals && self.logs.has_cut_journal() && self.job.is_none();
+            return if lacks_history { self.reopen_whole(cx) } else { Ok(()) };
         }
         let snapshot = self.snapshot();
         if !self.excerpt.is_costly(&snapshot, Instant::now(), now().at) {
@@ -126,9 +129,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_costly_by_its_size_or_its_growth() {
-        assert_eq!(verdicts("/a.log", false, &[(MAX_BYTES, 1)]), [false]);
-        assert_eq!(verdicts("/a.log", false, &[(MAX_BYTES + 1, 1)]), [true]);
+    fn a_file_is_costly_by_its_growth_alone() {
+        assert_eq!(verdicts("/a.log", false, &[(1 << 40, 1); 2]), [false; 2]);
         let steps = [(1, 1), (100 << 10, 1), (300 << 10, 1)];
         assert_eq!(verdicts("/a.log", true, &steps), [false, false, true]);
     }

@@ -11,6 +11,7 @@ use std::{
 
 use qd_logs_view::{Anchor, LineNumber, View};
 use qd_mux::PaneId;
+use qd_os::sparse;
 use qd_search_source::{Haystack, Kind, Scope, Source, Text, VisitResult, Work};
 
 const BATCH_ROWS: usize = 1000;
@@ -37,6 +38,12 @@ impl Haystack for LogFile {
 
     fn open(&self, at: u64) -> io::Result<Box<dyn Read + Send>> {
         let mut file = File::open(&self.path)?;
+        if sparse::next_hole(&file, 0)?.is_some() {
+            // NULs would end the search. Offsets then count the text without them.
+            let mut text = sparse::TextReader::new(file, 0..u64::MAX);
+            io::copy(&mut text.by_ref().take(at), &mut io::sink())?;
+            return Ok(Box::new(text));
+        }
         file.seek(SeekFrom::Start(at))?;
         Ok(Box::new(file))
     }
@@ -110,6 +117,9 @@ impl Source for OpenLogs {
     }
 
     fn search(&self, scope: Scope<'_>, work: &Work<'_>) {
+        if self.view.has_closed_archives() && self.view.wait_for_archives(&|| !work.token().is_live()).is_err() {
+            return;
+        }
         let mut visitor = work.visitor();
         for s in &self.view.snapshot().sources {
             let id = qd_pane::part_id(self.pane, s.id);

@@ -225,6 +225,7 @@ impl LogView {
 
     /// Goes to a line number once its source is indexed.
     pub(super) fn go_to_line(&mut self, source: u32, number: u64) -> Fallible {
+        self.logs.index_all();
         let is_indexing = |state: &SourceState| state.id == source && !state.complete;
         if self.snapshot().sources.iter().any(is_indexing) {
             self.check_not_exporting()?;

@@ -34,6 +34,7 @@ mod selection;
 mod service;
 mod service_list;
 mod sources;
+mod tail_only;
 mod text;
 mod view;
 mod view_state;
@@ -176,6 +177,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         runtime: context.runtime.clone(),
         fronts: context.fronts,
         bus: Arc::clone(context.bus),
+        limits_journals: false,
     };
     let mut opened = sources::open_all(&locations, &options, &source_context);
     if is_default && opened.is_err() {

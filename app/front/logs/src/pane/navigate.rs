@@ -126,7 +126,10 @@ impl LogView {
     pub(super) fn move_cursor(&mut self, scroll: Scroll) -> Fallible {
         let lines = scroll.rows(self.nav.height);
         match (scroll, self.nav.cursor) {
-            (Scroll::Top, _) => self.logs.start()?.into_iter().for_each(|pos| self.visit(pos)),
+            (Scroll::Top, _) => {
+                self.logs.index_all();
+                self.logs.start()?.into_iter().for_each(|pos| self.visit(pos));
+            }
             (Scroll::Bottom, _) => self.follow(),
             (_, Some(from)) if let Some(to) = self.logs.step(from, lines)? => {
                 if lines < 0 {

@@ -173,7 +173,14 @@ fn source_status(source: &SourceState, logs: &qd_logs_view::View) -> String {
     let parts = [
         state.map(|(_, state)| state.to_string()),
         source.ended.clone(),
-        (!source.complete).then(|| "indexing".to_owned()),
+        (!source.complete).then(|| {
+            if logs.has_postponed_lines() {
+                "end only"
+            } else {
+                "indexing"
+            }
+            .to_owned()
+        }),
         (source.clock != 0).then(|| format!("clock {:+.3} s", source.clock as f64 / 1e9)),
         (source.dropped > 0).then(|| format!("{} dropped", grouped(source.dropped))),
         source.rotated.then(|| "rotated".to_owned()),

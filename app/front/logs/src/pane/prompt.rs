@@ -238,7 +238,12 @@ impl LogView {
                 let Ok(percent @ 0.0..=100.0) = text.trim_end_matches('%').trim().parse::<f64>() else {
                     return Err(format!("invalid percentage `{text}`: expected 0-100").into());
                 };
-                self.visit(self.logs.at_share(percent / 100.0)?.ok_or("no lines are shown")?);
+                let reason = if self.snapshot().indexed {
+                    "no lines are shown"
+                } else {
+                    "the logs are not indexed yet: try again"
+                };
+                self.visit(self.logs.at_share(percent / 100.0)?.ok_or(reason)?);
             }
             Input::Clock(source) => {
                 self.logs.adjust_clock(*source, signed_nanos(text)?)?;

@@ -29,6 +29,8 @@ pub(super) struct SourceContext {
     pub(super) runtime: Handle,
     pub(super) fronts: Fronts,
     pub(super) bus: Arc<Bus>,
+    /// Whether only the last entries of a unit's journal are read, because no user has turned to it.
+    pub(super) limits_journals: bool,
 }
 
 /// The tasks that copy other panes' records and containers' logs into the view. Dropping it stops them.
@@ -94,7 +96,10 @@ fn absolute(location: &str, base: Option<&str>) -> String {
 }
 
 pub(super) fn open_all(locations: &[String], options: &Options, context: &SourceContext) -> Fallible<(View, Feeds)> {
-    let view = View::new(options.clone())?;
+    let view = View::tail_only(options.clone())?;
+    if context.limits_journals {
+        view.limit_journals();
+    }
     let mut feeds = Feeds {
         context: context.clone(),
         tasks: JoinSet::new(),
@@ -217,6 +222,10 @@ impl LogView {
         }
         let line = match row.number {
             LineNumber::At(number) => number,
+            _ if self.logs.has_postponed_lines() => {
+                self.logs.index_all();
+                return Err("the line's number is not known yet: try again when the log is indexed".into());
+            }
             _ => 1,
         };
         cx.emit(new_pane(PaneSpec::command(qd_kit::editor_at(&name, line, 1))));
@@ -286,7 +295,12 @@ mod tests {
         });
         let bus = Bus::new(Arc::new(qd_core::RealClock::new()), channels, Arc::new(|| ()));
         let (runtime, fronts) = (runtime.handle().clone(), Fronts::default());
-        SourceContext { runtime, fronts, bus }
+        SourceContext {
+            runtime,
+            fronts,
+            bus,
+            limits_journals: false,
+        }
     }
 
     #[test]

@@ -21,10 +21,12 @@ use super::{
     draw::append_for_redaction,
     fields::{COMPARE, FIELDS, FieldsAction},
     haystack::OpenLogs,
+    jobs::RunningJob,
     panels::{Item, LINES, PATTERNS, RESULTS},
     patterns,
     prompt::Input,
     show_error,
+    tail_only::UNREAD_NOTICE,
     text::line_label,
 };
 
@@ -80,6 +82,7 @@ impl View for LogView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.index_chosen_logs();
         self.run(action, cx).map_err(|error| error.to_string())
     }
 
@@ -88,7 +91,12 @@ impl View for LogView {
     }
 
     fn update(&mut self, cx: &mut Context) {
-        self.nav.track_indexing(&self.logs.snapshot());
+        if hides_lines(cx) || self.histogram.is_some() || self.start_line.is_some() {
+            self.logs.index_all();
+        }
+        if !self.logs.has_postponed_lines() {
+            self.nav.track_indexing(&self.logs.snapshot());
+        }
         // A replay's lines are indexed after its cursor has been set.
         if self.is_replayed && self.nav.track_replay(self.logs.snapshot().lines) {
             self.go_to_time_cursor(cx.time());
@@ -207,7 +215,9 @@ impl View for LogView {
             return String::new();
         }
         let is_filtered = snapshot.filters.iter().any(|filter| filter.enabled) || snapshot.level.is_some();
-        let total = grouped(snapshot.lines);
+        let has_postponed_lines = self.logs.has_postponed_lines();
+        let is_tail = has_postponed_lines || self.logs.has_cut_journal();
+        let total = grouped(snapshot.lines) + if is_tail { "+" } else { "" };
         let mut parts = vec![if is_filtered {
             format!("{}/{total}", grouped(snapshot.rows))
         } else {
@@ -219,7 +229,10 @@ impl View for LogView {
         if snapshot.has_unread_lines() {
             parts.push("(incomplete)".to_owned());
         }
-        if !snapshot.indexed {
+        if is_tail {
+            parts.push("(end only)".to_owned());
+        }
+        if !snapshot.indexed && !has_postponed_lines {
             parts.push(format!("indexing {:.0}%", snapshot.progress * 100.0));
         }
         if self.is_replayed {
@@ -251,7 +264,7 @@ impl View for LogView {
             return None;
         }
         if self.excerpt.taken.is_some() {
-            let text = "A large or fast log. Go to this pane to follow it.";
+            let text = "A fast log. Go to this pane to follow it.";
             return Some(line(text, Role::TextInfo));
         }
         if let Some(job) = &self.job {
@@ -334,6 +347,10 @@ impl View for LogView {
     }
 
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
+        // The recorder also draws panes that nobody sees, but never with the focus.
+        if focus == Focus::Focused {
+            self.index_chosen_logs();
+        }
         self.draw(canvas, area, focus, cx);
         None
     }
@@ -368,6 +385,7 @@ impl LogView {
     /// Shows the results of jobs and new problems of the sources.
     fn poll(&mut self, cx: &mut Context) {
         self.follow_culprit(cx);
+        self.index_for_filter();
         show_error(self.poll_service(cx), cx);
         show_error(self.limit_unattended_log(cx), cx);
         show_error(self.marks.take_error(), cx);
@@ -390,6 +408,7 @@ impl LogView {
         let is_descriptor = name.starts_with("/proc/") && name.contains("/fd/");
         let mut parts = Vec::from_iter((!is_descriptor).then(|| file_name.to_owned()));
         parts.push(line_label(row.number));
+        parts.extend(self.logs.has_postponed_lines().then(|| format!("({UNREAD_NOTICE})")));
         let comment = self.mark_of(&row).and_then(|mark| mark.comment.as_ref());
         parts.extend(comment.map(|text| format!("\u{201c}{text}\u{201d}")));
         parts.extend(row.time.map(|time| time.date_time(&now().zone)));
@@ -450,6 +469,7 @@ impl SessionHooks for LogView {
 
     fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
         pane.view.replace_filters(text).map_err(refused)?;
+        pane.view.logs.index_all();
         pane.cx.warn_of_filter_order(text);
         Ok(())
     }
@@ -459,8 +479,10 @@ impl SessionHooks for LogView {
             cx.show_tab(LINES);
         }
         let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
-        let pos = self.logs.at_line(source, line).map_err(refused)?;
-        self.visit(pos.ok_or_else(|| Refused(format!("line {line} does not exist or is not indexed yet")))?);
+        match self.logs.at_line(source, line).map_err(refused)? {
+            Some(pos) => self.visit(pos),
+            None => self.go_to_line(source, line).map_err(refused)?,
+        }
         Ok(())
     }
 
@@ -479,9 +501,11 @@ impl SessionHooks for LogView {
         }
         // After a rotation, several sources have the name.
         for source in self.snapshot().sources.iter().filter(|source| source.name == **file) {
-            if self.go_to(Some(source.id), *line, cx).is_ok()
-                && self.selected().is_some_and(|row| row.number == LineNumber::At(*line))
-            {
+            if self.go_to(Some(source.id), *line, cx).is_err() {
+                continue;
+            }
+            let is_awaited = matches!(self.job, Some(RunningJob::GoToLine { .. }));
+            if is_awaited || self.selected().is_some_and(|row| row.number == LineNumber::At(*line)) {
                 return Ok(());
             }
         }

@@ -87,7 +87,7 @@ impl Follower {
     ) -> Result<Self, Error> {
         // The times of files are coarser than the clock.
         let (view, started) = (
-            correcting(View::new(options(query)?)?, query),
+            correcting(View::tail_only(options(query)?)?, query),
             SystemTime::now() - Duration::from_secs(1),
         );
         let (host_now, corrected) = (crate::serve::now(), |time: Timestamp| {

@@ -37,7 +37,7 @@ struct Checkpoint {
 
 /// Returns the offset after a row, counting one byte for its line end.
 fn row_end(row: &Row) -> u64 {
-    row.offset + row.bytes().len() as u64 + 1
+    row.store_offset + row.bytes().len() as u64 + 1
 }
 
 fn entry_end(rows: &EntryRows) -> u64 {
@@ -251,7 +251,7 @@ impl Cursor {
                 break;
             }
             if !self.last.as_mut().is_some_and(|last| last.push(&row)) {
-                self.restart.1 = row.offset;
+                self.restart.1 = row.store_offset;
                 self.complete.extend(self.last.replace(EntryRows::new(row)));
             }
         }

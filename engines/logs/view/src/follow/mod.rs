@@ -245,7 +245,7 @@ impl Follower {
     fn next_cursor(&self) -> Option<usize> {
         let times = self.cursors.iter().enumerate().filter_map(|(n, cursor)| {
             let first = cursor.peek()?.first();
-            (first.offset < cursor.round_end).then_some((first.time, n))
+            (first.store_offset < cursor.round_end).then_some((first.time, n))
         });
         times.min().map(|(_, n)| n)
     }

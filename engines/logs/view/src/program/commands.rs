@@ -1,8 +1,13 @@
 //! The logs that `docker logs` and `journalctl` print. Each new run of the program continues the last one.
+//!
+//! Since systemd 250, `journalctl --follow` prints only the current boot. No option prevents that in all versions:
+//! `--boot=all` is ignored in some, and `--merge` is refused in some and adds other machines' entries in the rest. So a
+//! run without `--follow` reads the past first.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use qd_core::Timestamp;
@@ -12,21 +17,19 @@ use qd_root::JournalRequest;
 use tokio::io::AsyncWriteExt;
 
 use super::child::{Child, Process, ProgramError, is_cut, read_line};
-use super::{Output, PipeState, words};
+use super::{History, Output, PipeState, words};
 
 /// The length at which Docker splits a line.
 const DOCKER_CHUNK_BYTES: usize = 16 << 10;
+/// The number of entries in [`History::Recent`].
+const RECENT_ENTRIES: u32 = 10_000;
 const ACCESS_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The program, and the position in its log.
 #[derive(Debug)]
 pub(super) enum Position {
-    Docker {
-        container: String,
-        filter: ReplayFilter,
-    },
-    /// With the time before which entries are not needed.
-    Journal(JournalRequest, Option<Timestamp>),
+    Docker { container: String, filter: ReplayFilter },
+    Journal(JournalRequest, History),
 }
 
 impl Position {
@@ -38,9 +41,11 @@ impl Position {
                 argv.push(container.clone());
                 argv
             }
-            Position::Journal(request, since) => {
-                let since = since.filter(|_| request.cursor.is_none());
-                let since = since.map(|time| format!("--since=@{}", time.0.max(0) / 1_000_000_000));
+            Position::Journal(request, history) => {
+                let since = match (history, &request.cursor) {
+                    (History::Since(time), None) => Some(format!("--since=@{}", time.0.max(0) / 1_000_000_000)),
+                    _ => None,
+                };
                 [
                     words(&["journalctl"]),
                     request.arguments(follows),
@@ -101,8 +106,12 @@ impl CommandLog {
                 None => return self.output.state.push_stderr(line),
             },
             Position::Journal(request, _) => {
-                if let Some(found) = crate::journal::convert(line, text) {
-                    request.cursor = Some(found);
+                let length = text.len();
+                match crate::journal::convert(line, text) {
+                    // See `JournalRequest::arguments`.
+                    Some(found) if request.cursor.as_ref() == Some(&found) => return text.truncate(length),
+                    Some(found) => request.cursor = Some(found),
+                    None => {}
                 }
             }
         }
@@ -127,6 +136,44 @@ impl CommandLog {
         self.output.pipe.write_all(&text).await?;
         Ok(exit)
     }
+
+    /// Copies what a followed journal has so far, from all boots.
+    async fn copy_journal_history(&mut self, status: &FollowStatus) -> Result<(), ProgramError> {
+        let Position::Journal(request, history) = &self.position else {
+            return Ok(());
+        };
+        let state = Arc::clone(&self.output.state);
+        let limit = (*history == History::Recent && request.cursor.is_none()).then_some(RECENT_ENTRIES);
+        let child = if let Some(helper) = qd_root::current() {
+            // A helper from before an upgrade refuses the request.
+            let Ok((child, pipes)) = helper.journal_history(request.clone(), limit) else {
+                return Ok(());
+            };
+            Child::new("journalctl".to_owned(), Process::Root(child), pipes, &state)?
+        } else {
+            let mut command = Command::new("journalctl");
+            match limit {
+                Some(limit) => command.args(request.history_arguments(Some(limit))),
+                None => command.args(&self.position.argv(false)[1..]),
+            };
+            command.process_group(0);
+            Child::spawn(command, false, &state)?
+        };
+        let before = self.lines;
+        let exit = status.during(self.copy(child)).await?;
+        let count = self.lines - before;
+        if limit.is_some_and(|limit| count >= u64::from(limit)) {
+            state.lacks_history.store(true, Ordering::Relaxed);
+            (state.changed)();
+        }
+        // Without a cursor, the follower would repeat the entries.
+        let has_position =
+            count == 0 || matches!(&self.position, Position::Journal(request, _) if request.cursor.is_some());
+        match exit {
+            ProgramError::Exited { code: Some(0), .. } if has_position => Ok(()),
+            _ => Err(exit),
+        }
+    }
 }
 
 impl LogSource for CommandLog {
@@ -136,15 +183,19 @@ impl LogSource for CommandLog {
         let (state, follows) = (Arc::clone(&self.output.state), self.output.follows);
         let is_docker = matches!(self.position, Position::Docker { .. });
         *state.omission.lock() = None;
-        let child = match (&self.position, qd_root::current()) {
-            (Position::Journal(request, _), Some(helper)) if follows => {
+        let helper = qd_root::current().filter(|_| follows);
+        if !is_docker && helper.is_none() && (!follows || crate::journal::is_denied()) {
+            check_journal_access(&state).await?;
+        }
+        if follows {
+            self.copy_journal_history(status).await?;
+        }
+        let child = match (&self.position, helper) {
+            (Position::Journal(request, _), Some(helper)) => {
                 let (child, pipes) = helper.journal(request.clone())?;
                 Child::new("journalctl".to_owned(), Process::Root(child), pipes, &state)?
             }
             (position, _) => {
-                if !is_docker && (!follows || crate::journal::is_denied()) {
-                    check_journal_access(&state).await?;
-                }
                 let argv = position.argv(follows);
                 let mut command = Command::new(&argv[0]);
                 command.args(&argv[1..]).process_group(0);

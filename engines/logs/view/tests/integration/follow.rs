@@ -81,7 +81,7 @@ impl Session {
     }
 
     #[track_caller]
-    fn expect(&mut self, expected: &str) {
+    pub(crate) fn expect(&mut self, expected: &str) {
         let (started, mut text) = (Instant::now(), self.output(ExportFormat::Raw));
         while text.len() < expected.len() && started.elapsed() < TIMEOUT {
             std::thread::yield_now();

@@ -8,6 +8,7 @@ mod durations;
 mod follow;
 mod inline_formats;
 mod input;
+mod large_files;
 mod levels;
 mod loghub;
 mod many_files;

@@ -1,0 +1,34 @@
+//! Decides when a pane reads more than the ends of its logs. Searches, queries and exports request that themselves.
+
+use qd_logs_view::Screen;
+
+use super::LogView;
+
+pub(super) const UNREAD_NOTICE: &str = "earlier lines are not read yet; Home reads them";
+
+impl LogView {
+    /// Reads all lines for a user or script that works with the pane, unless the pane has chosen the logs by itself.
+    pub(super) fn index_chosen_logs(&self) {
+        if self.follower.is_none() {
+            self.logs.index_all();
+        }
+    }
+
+    /// Reads all lines if a user has filtered the logs that the pane has chosen.
+    pub(super) fn index_for_filter(&self) {
+        if (self.follower.as_ref()).is_some_and(|follower| follower.is_users_filter(&self.filter_text())) {
+            self.logs.index_all();
+        }
+    }
+
+    /// Reads all lines if the user has moved to the start of those that were read, or beyond it.
+    pub(super) fn index_for_screen(&self, screen: &Screen) {
+        if self.nav.is_following || !self.logs.has_postponed_lines() {
+            return;
+        }
+        let is_beyond_tail = screen.rows.iter().any(|row| self.logs.is_before_tail(row.pos));
+        if is_beyond_tail || screen.at_start || screen.pending {
+            self.logs.index_all();
+        }
+    }
+}
