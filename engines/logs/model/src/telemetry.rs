@@ -20,6 +20,9 @@ use tokio::sync::broadcast;
 
 use crate::Value;
 
+/// The counter of events that a receiver did not store because it had their ID already. Vector has no such counter.
+pub const DUPLICATE_EVENTS: &str = "component_duplicate_events_total";
+
 /// Names and values of labels, sorted by name.
 pub type Labels = BTreeMap<&'static str, String>;
 

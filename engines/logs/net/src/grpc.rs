@@ -82,7 +82,7 @@ pub(crate) fn verdict(answer: Result<HttpResponse, String>) -> Verdict {
         Ok(a) => a,
         Err(why) => return Verdict::unreachable(why),
     };
-    if answer.status != StatusCode::OK {
+    if !answer.status.is_success() {
         // The response is from a proxy or a non-gRPC server.
         return crate::http::standard(Ok(answer));
     }

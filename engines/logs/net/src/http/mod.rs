@@ -1,9 +1,11 @@
 //! The HTTP client: TLS, proxies, authentication and response classification.
 
+mod acknowledgement;
 mod auth;
 mod client;
 mod retry;
 
+pub(crate) use acknowledgement::Acknowledgement;
 pub(crate) use auth::Auth;
 pub(crate) use client::{Client, HttpResponse, MAX_RESPONSE_BYTES, Protocol};
 pub(crate) use retry::{RetryStrategy, standard};

@@ -7,7 +7,7 @@ use qd_core::retry::parse_retry_after;
 use qd_logs_config::{ConfigError, Node, carry};
 use serde::{Deserialize, Deserializer};
 
-use super::HttpResponse;
+use super::{Acknowledgement, HttpResponse};
 use crate::request::Verdict;
 
 /// The `retry_strategy` table.
@@ -65,11 +65,13 @@ impl RetryStrategy {
         }
     }
 
-    /// Classifies a response. 413 splits the request under every strategy.
-    pub(crate) fn verdict(&self, answer: &HttpResponse) -> Verdict {
+    /// Classifies a response. 413 splits the request under every strategy. A 2xx other than the `expected` one counts as
+    /// no response, because the request may never have reached the receiver.
+    pub(crate) fn verdict(&self, answer: &HttpResponse, expected: Acknowledgement) -> Verdict {
         let status = answer.status;
         if status.is_success() {
-            return Verdict::Delivered;
+            let verdict = expected.verdict(answer);
+            return verdict.unwrap_or_else(|| self.no_response(answer.unacknowledged()));
         }
         let why = answer.summary();
         if status == StatusCode::PAYLOAD_TOO_LARGE {
@@ -101,10 +103,10 @@ impl RetryStrategy {
     }
 }
 
-/// Classifies a response or a failure with the default strategy.
+/// Classifies a response or a failure with the default strategy, for a receiver that acknowledges without content.
 pub(crate) fn standard(answer: Result<HttpResponse, String>) -> Verdict {
     match answer {
-        Ok(answer) => RetryStrategy::Default.verdict(&answer),
+        Ok(answer) => RetryStrategy::Default.verdict(&answer, Acknowledgement::Empty),
         Err(why) => Verdict::unreachable(why),
     }
 }

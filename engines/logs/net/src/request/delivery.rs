@@ -354,6 +354,15 @@ impl<S: Service> Sender<S> {
                     progress.has_succeeded = true;
                     return SendOutcome::Done;
                 }
+                Verdict::Dropped { count, why } => {
+                    let accepted = group.entries.len().saturating_sub(count);
+                    report.sent(accepted, group.bytes * accepted / group.entries.len().max(1), sent);
+                    report.dropped(count, "request_failed", || {
+                        format!("the receiver dropped {count} records: {why}")
+                    });
+                    progress.has_succeeded = true;
+                    return SendOutcome::Done;
+                }
                 Verdict::TooLarge(reason) => return SendOutcome::TooLarge(reason),
                 Verdict::Invalid(reason) => return SendOutcome::Invalid(reason),
                 Verdict::Itemized { why, body } => {
@@ -383,11 +392,12 @@ impl<S: Service> Sender<S> {
                 }
                 Verdict::BadDestination(reason) => (reason, None, false),
                 Verdict::Retry { why, after, overloaded } => (why, after, overloaded),
-                Verdict::Partial { again, refused, why } => {
+                Verdict::Partial { again, refused, duplicates, why } => {
                     let (count, bytes) = (group.entries.len(), group.bytes);
-                    let taken = count.saturating_sub(again.len() + refused.len());
+                    let taken = count.saturating_sub(again.len() + refused.len() + duplicates);
                     let share = |n: usize| bytes * n / count.max(1);
                     report.sent(taken, share(taken), sent);
+                    report.duplicates(duplicates);
                     self.reject(
                         key,
                         refused.iter().filter_map(|i| group.entries.get(*i)),

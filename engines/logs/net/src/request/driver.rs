@@ -34,9 +34,13 @@ pub(crate) enum Verdict {
         again: Vec<usize>,
         /// The indices of permanently rejected events.
         refused: Vec<usize>,
+        /// The number of events that the receiver had already.
+        duplicates: usize,
         /// The receiver's error message.
         why: String,
     },
+    /// The receiver accepted all but `count` records, which it does not identify. A retry would repeat the others.
+    Dropped { count: usize, why: String },
     /// A temporary failure.
     Retry {
         why: String,

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Instant};
 use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_model::{
-    Batch, Context, Counter, DeadLetter, InternalLog, LogThrottle, Telemetry, Value, telemetry::Intent,
+    Batch, Context, Counter, DeadLetter, InternalLog, LogThrottle, Telemetry, Value,
+    telemetry::{DUPLICATE_EVENTS, Intent},
 };
 
 /// A sink's counters and rate-limited log.
@@ -57,6 +58,17 @@ impl Report {
         self.telemetry.error(kind, "sending");
         self.telemetry.discarded(events as u64, Intent::Unintended);
         self.log_limited(kind, Severity::Error, why);
+    }
+
+    /// Counts and logs events that the receiver did not store because it has their ID already.
+    pub(crate) fn duplicates(&self, events: usize) {
+        if events == 0 {
+            return;
+        }
+        self.telemetry.counter(DUPLICATE_EVENTS).add(events as u64);
+        self.log_limited("duplicates", Severity::Warn, || {
+            format!("{events} events are duplicates: documents with their IDs already exist")
+        });
     }
 
     /// Rejects an event that cannot be encoded. The driver stores it as a dead letter before it takes the next batch.

@@ -349,8 +349,14 @@ fn exception_code(answer: &HttpResponse) -> Option<u32> {
         .headers
         .get("x-clickhouse-exception-code")
         .map(HeaderValue::as_bytes);
+    // An exception that follows the headers comes with the status 200, after other output or inside JSON.
+    let in_body = || {
+        let start = memchr::memmem::find(&answer.body, b"Code: ")?;
+        let is_exception = start == 0 || memchr::memmem::find(&answer.body, b"DB::").is_some();
+        answer.body.get(start..).filter(|_| is_exception)?.strip_prefix(b"Code: ")
+    };
     let digits = in_header
-        .or_else(|| answer.body.strip_prefix(b"Code: "))?
+        .or_else(in_body)?
         .split(|c| !c.is_ascii_digit())
         .next()?;
     std::str::from_utf8(digits).ok()?.parse().ok()
@@ -364,6 +370,9 @@ fn verdict(answer: Result<HttpResponse, String>) -> Verdict {
         Some(60 | 81) => Verdict::BadDestination(found.summary()),
         Some(252) if memchr::memmem::find(&found.body, b"for single INSERT").is_some() => {
             Verdict::TooLarge(found.summary())
+        }
+        Some(code) if found.status.is_success() => {
+            Verdict::unreachable(format!("exception {code}: {}", found.summary()))
         }
         _ => standard(answer),
     }

@@ -1,23 +1,24 @@
 //! The `http` sink: events in the bodies of requests.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use ::http::{HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
 use indexmap::IndexMap;
+use qd_core::Severity;
 use qd_logs_codecs::{
     Compression, Encoder, EncodingConfig, FramingEncoderConfig, RenderError, SinkType, Template,
     encode::SerializerConfig,
 };
 use qd_logs_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig, Value};
+use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, InternalLog, SinkConfig, Value};
 use reqwest::{Request, Url};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{RequestSink, confined};
 use crate::{
-    http::{Auth, Client, Protocol, RetryStrategy, endpoint},
+    http::{Acknowledgement, Auth, Client, HttpResponse, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
@@ -87,6 +88,8 @@ pub(super) struct HttpConfig {
     /// Changes each log event before it is encoded.
     #[serde(skip)]
     pub(super) adapt: Option<fn(&mut Value)>,
+    #[serde(skip)]
+    pub(super) acknowledgement: Acknowledgement,
 }
 
 impl HttpConfig {
@@ -153,6 +156,16 @@ impl HttpConfig {
                 false => templates.push((header, confined(&template, cx, free, "request.headers")?)),
             }
         }
+        let accepts_html = |(name, value): &(HeaderName, HeaderValue)| {
+            *name == header::ACCEPT && value.to_str().is_ok_and(|types| types.contains("text/html"))
+        };
+        let acknowledgement = match self.acknowledgement {
+            Acknowledgement::NotSignIn if fixed.iter().any(accepts_html) => Acknowledgement::Any,
+            other => other,
+        };
+        if acknowledgement.has_defined_body() {
+            fixed.retain(|(name, _)| *name != header::ACCEPT_ENCODING);
+        }
         let schema = &cx.globals.log_schema;
         let encoder = || self.encoding.build(self.framing.as_ref(), SinkType::Message, schema);
         let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?;
@@ -177,6 +190,9 @@ impl HttpConfig {
                 .wraps()
                 .then(|| (self.payload_prefix.clone(), self.payload_suffix.clone())),
             retry: self.retry_strategy.clone(),
+            acknowledgement,
+            log: cx.log.clone(),
+            web_page_warning: Once::new(),
         };
         let intake = HttpIntake {
             encoder: encoder()?,
@@ -288,6 +304,27 @@ struct HttpService {
     joiner: Encoder,
     wrap: Option<(String, String)>,
     retry: RetryStrategy,
+    acknowledgement: Acknowledgement,
+    log: InternalLog,
+    web_page_warning: Once,
+}
+
+impl HttpService {
+    fn verdict(&self, response: &HttpResponse) -> Verdict {
+        let verdict = self.retry.verdict(response, self.acknowledgement);
+        let is_unexpected_page = self.acknowledgement == Acknowledgement::NotSignIn && response.is_web_page();
+        if is_unexpected_page && verdict == Verdict::Delivered {
+            self.web_page_warning.call_once(|| {
+                let message = format!(
+                    "the receiver returned a web page, which counts as a delivery; if that is expected, set the header \
+                     `Accept: text/html`: {}",
+                    response.summary()
+                );
+                self.log.emit(Severity::Warn, message, Vec::new());
+            });
+        }
+        verdict
+    }
 }
 
 /// A request that can be sent many times.
@@ -382,7 +419,7 @@ impl Service for HttpService {
     fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             match self.client.send(request.request()).await {
-                Ok(answer) => self.retry.verdict(&answer),
+                Ok(answer) => self.verdict(&answer),
                 Err(why) => self.retry.no_response(why),
             }
         })

@@ -10,12 +10,9 @@ use serde_json::Value as Json;
 
 use super::http::{PreparedRequest, compressed};
 use crate::{
-    http::{Client, HttpResponse, RetryStrategy},
+    http::{Acknowledgement, Client, RetryStrategy},
     request::{Service, Verdict},
 };
-
-/// Inspects a successful response.
-pub(super) type OnSuccess = Box<dyn Fn(&HttpResponse) + Send + Sync>;
 
 /// A service that posts protobuf requests, partitioned by tenant.
 pub(super) struct ProtobufService {
@@ -24,7 +21,7 @@ pub(super) struct ProtobufService {
     pub(super) headers: HeaderMap,
     pub(super) compression: Compression,
     pub(super) retry: RetryStrategy,
-    pub(super) on_success: Option<OnSuccess>,
+    pub(super) acknowledgement: Acknowledgement,
     /// Implements [`Service::timestamp`].
     pub(super) timestamp: fn(&[u8]) -> Option<i64>,
 }
@@ -87,12 +84,7 @@ impl Service for ProtobufService {
     fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             match self.client.send(request.request()).await {
-                Ok(answer) => {
-                    if let Some(inspect) = self.on_success.as_ref().filter(|_| answer.status.is_success()) {
-                        inspect(&answer);
-                    }
-                    self.retry.verdict(&answer)
-                }
+                Ok(answer) => self.retry.verdict(&answer, self.acknowledgement),
                 Err(reason) => self.retry.no_response(reason),
             }
         })

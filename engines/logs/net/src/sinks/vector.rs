@@ -116,6 +116,7 @@ impl VectorConfig {
                     Verdict::Delivered => return Err("the receiver is not serving".to_owned()),
                     Verdict::Refused(why) | Verdict::TooLarge(why) | Verdict::Retry { why, .. } => return Err(why),
                     Verdict::Partial { why, .. }
+                    | Verdict::Dropped { why, .. }
                     | Verdict::Itemized { why, .. }
                     | Verdict::Invalid(why)
                     | Verdict::BadDestination(why) => {

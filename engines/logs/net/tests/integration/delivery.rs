@@ -21,6 +21,9 @@ fn config(kind: &str, at: std::net::SocketAddr) -> Value {
         "loki" => json!({"endpoint": url, "labels": {"app": "a{{ app }}"}, "encoding": encoding}),
         "elasticsearch" => json!({"endpoints": [url], "api_version": "v8"}),
         "clickhouse" => json!({"endpoint": url, "table": "t"}),
+        "axiom" => json!({"url": url, "token": "t", "dataset": "d"}),
+        "datadog_logs" => json!({"endpoint": url, "default_api_key": "k"}),
+        "opentelemetry" => return json!({"protocol": {"type": "http", "uri": url, "encoding": {"codec": "otlp"}}}),
         _ => json!({"endpoint": url, "bucket": "b", "region": "eu-west-1", "encoding": encoding,
             "auth": {"access_key_id": "a", "secret_access_key": "b"}}),
     };
@@ -41,6 +44,18 @@ fn numbers(request: &ReceivedRequest) -> Vec<i64> {
     text.split("event ").skip(1).map(number).collect()
 }
 
+fn acknowledgement(request: &ReceivedRequest) -> Reply {
+    let count = numbers(request).len();
+    let body = if request.path == "/_bulk" {
+        json!({"errors": false, "items": vec![json!({"index": {"status": 201}}); count]})
+    } else if request.path.ends_with("/ingest") {
+        json!({"ingested": count, "failed": 0})
+    } else {
+        return ok();
+    };
+    (200, vec![], body.to_string())
+}
+
 /// A receiver that stores the events of each request for which `reject` returns nothing.
 async fn receiver(
     reject: impl Fn(&ReceivedRequest) -> Option<(u16, &'static str)> + Send + Sync + 'static,
@@ -52,7 +67,7 @@ async fn receiver(
         if reply.is_none() {
             kept.lock().extend(numbers(&request));
         }
-        Box::pin(async move { reply.unwrap_or_else(ok) })
+        Box::pin(async move { reply.unwrap_or_else(|| acknowledgement(&request)) })
     });
     (at.await, stored)
 }
@@ -91,6 +106,61 @@ async fn bad_credentials_and_a_bad_address_lose_nothing() {
         );
     };
     futures::future::join_all(cases.map(check)).await;
+}
+
+#[tokio::test]
+async fn a_success_that_is_not_an_acknowledgement_is_retried() {
+    let sign_in = "<html><title>Sign in</title></html>";
+    let kinds = KINDS.into_iter().chain(["axiom", "datadog_logs", "opentelemetry"]);
+    let mut cases = Vec::from_iter(kinds.map(|kind| (kind, 200, sign_in)));
+    cases.extend([
+        ("loki", 260, "ingestion blocked for user fake"),
+        ("loki", 200, r#"{"login":"/sso"}"#),
+        ("elasticsearch", 200, ""),
+        ("elasticsearch", 302, sign_in),
+        ("clickhouse", 200, "__exception__\r\nCode: 241. DB::Exception: Memory limit exceeded"),
+        ("aws_s3", 200, "<Error><Code>InternalError</Code></Error>"),
+    ]);
+    let check = |(kind, status, body)| async move {
+        let is_first = AtomicBool::new(false);
+        let (at, stored) = receiver(move |_| once(&is_first).then_some((status, body))).await;
+        let ended = run_sink(kind, config(kind, at), many(10)).await;
+        let sent = ended.count("component_sent_events_total");
+        assert_eq!((stored.lock().len(), sent), (10, 10), "{kind} {status} {body}");
+    };
+    futures::future::join_all(cases.into_iter().map(check)).await;
+}
+
+#[tokio::test]
+async fn a_success_without_a_grpc_status_is_not_a_delivery() {
+    let (at, _) = receiver(|_| Some((202, ""))).await;
+    let config = json!({"address": format!("http://{at}"), "request": {"retry_attempts": 0}});
+    assert_eq!(run_sink("vector", config, many(1)).await.deliveries, [Delivery::Errored]);
+}
+
+#[tokio::test]
+async fn http_accepts_the_web_pages_of_its_receiver() {
+    for (page, accept) in [("<html>Thank you</html>", "*/*"), ("<html><title>Login audit</title>", "text/html")] {
+        let (at, _) = receiver(move |_| Some((200, page))).await;
+        let mut config = config("http", at);
+        config["request"] = json!({"retry_attempts": 0, "headers": {"Accept": accept}});
+        assert!(run_sink("http", config, many(1)).await.all_delivered(), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn a_data_error_after_clickhouse_sent_200_is_a_dead_letter() {
+    let (at, _) = receiver(|_| Some((200, r#"{"exception": "Code: 27. DB::Exception: Cannot parse input"}"#))).await;
+    assert_eq!(run_sink("clickhouse", config("clickhouse", at), many(2)).await.letters().len(), 2);
+}
+
+#[tokio::test]
+async fn a_filter_path_cannot_hide_failed_documents() {
+    let is_complete = |request: &ReceivedRequest| request.query.contains("filter_path=errors%2Citems.%2A.status%2C");
+    let (at, _) = receiver(move |request| (!is_complete(request)).then_some((400, "incomplete filter"))).await;
+    let mut config = config("elasticsearch", at);
+    config["query"] = json!({"filter_path": "items.*.error"});
+    assert!(run_sink("elasticsearch", config, many(2)).await.all_delivered());
 }
 
 #[tokio::test]
@@ -298,7 +368,11 @@ async fn opensearch_gets_no_type_and_busy_documents_again() {
                 numbers(&request),
                 String::from_utf8_lossy(&request.body).contains("\"_type\""),
             ));
-            json!({"errors": once(&is_first), "items": [{"index": {"status": 201}}, {"index": {"status": 429}}]})
+            if once(&is_first) {
+                json!({"errors": true, "items": [{"index": {"status": 201}}, {"index": {"status": 429}}]})
+            } else {
+                json!({"errors": false, "items": [{"index": {"status": 201}}]})
+            }
         };
         Box::pin(async move { (200, vec![], text.to_string()) })
     });

@@ -288,6 +288,7 @@ async fn records_that_an_otlp_receiver_drops_are_counted() {
     let at = serve(move |_| Box::pin(std::future::ready((200, vec![], body.clone())))).await;
     let ended = run_sink("opentelemetry", otlp(format!("http://{at}/v1/logs")), many(5)).await;
     assert_eq!(ended.count("component_discarded_events_total"), 2);
+    assert_eq!(ended.count("component_sent_events_total"), 3);
 }
 
 #[tokio::test]

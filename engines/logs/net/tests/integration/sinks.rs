@@ -556,7 +556,7 @@ async fn axiom_gets_compressed_json_lines_at_its_dataset() {
     let recorded = seen.clone();
     let at = serve(move |got| {
         recorded.lock().push(got);
-        Box::pin(async { ok() })
+        Box::pin(async { (200, vec![], r#"{"ingested":2,"failed":0,"failures":[]}"#.to_owned()) })
     })
     .await;
     let config = json!({"url": format!("http://{at}/"), "token": "t", "dataset": "web logs", "org_id": "o"});

@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 use super::{RequestSink, confined, http::compressed, percent};
 use crate::{
-    http::{Client, HttpResponse, Protocol, RetryStrategy, endpoint},
+    http::{Acknowledgement, Client, HttpResponse, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
@@ -363,8 +363,8 @@ impl S3Service {
             return Verdict::Refused(answer.summary());
         }
         match self.retry {
-            RetryStrategy::None => self.retry.verdict(&answer),
-            _ => RetryStrategy::All.verdict(&answer),
+            RetryStrategy::None => self.retry.verdict(&answer, Acknowledgement::EmptyOrJson),
+            _ => RetryStrategy::All.verdict(&answer, Acknowledgement::EmptyOrJson),
         }
     }
 }

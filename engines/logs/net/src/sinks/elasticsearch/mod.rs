@@ -4,10 +4,7 @@ mod document;
 mod response;
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -289,6 +286,10 @@ impl ElasticsearchConfig {
                 _ => pairs.push((name.clone(), text(node)?)),
             }
         }
+        // Another filter could hide failures, or which documents they belong to.
+        for (_, filter) in pairs.iter_mut().filter(|(name, _)| name == "filter_path") {
+            response::FILTER_PATH.clone_into(filter);
+        }
         pairs.retain(|(name, _)| name != "timeout");
         pairs.push(("timeout".to_owned(), format!("{}s", self.request.timeout_secs)));
         if let Some(pipeline) = self.pipeline.as_ref().filter(|p| !p.is_empty()) {
@@ -311,6 +312,8 @@ impl ElasticsearchConfig {
         if let Some(value) = self.auth.as_ref().and_then(|a| a.header().ok()) {
             headers.insert(header::AUTHORIZATION, value);
         }
+        // A compressed response could not be read.
+        headers.remove(header::ACCEPT_ENCODING);
         Ok(headers)
     }
 
@@ -476,12 +479,17 @@ struct ElasticsearchService {
     retry_partial: bool,
 }
 
+struct BulkRequest {
+    prepared: PreparedRequest,
+    documents: usize,
+}
+
 impl Service for ElasticsearchService {
     type Key = ();
     type Entry = Bytes;
-    type Request = Arc<PreparedRequest>;
+    type Request = BulkRequest;
 
-    fn prepare(&self, (): &(), entries: &[Bytes]) -> Result<Arc<PreparedRequest>, String> {
+    fn prepare(&self, (): &(), entries: &[Bytes]) -> Result<BulkRequest, String> {
         let plain = entries.concat();
         let mut headers = self.headers.clone();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
@@ -489,12 +497,13 @@ impl Service for ElasticsearchService {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(value));
         }
         let url = self.servers.first().ok_or("no endpoints are configured")?.clone();
-        Ok(Arc::new(PreparedRequest {
+        let prepared = PreparedRequest {
             url,
             method: Method::POST,
             headers,
             body: compressed(self.compression, plain)?,
-        }))
+        };
+        Ok(BulkRequest { prepared, documents: entries.len() })
     }
 
     fn save(&self, (): &(), entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {
@@ -505,18 +514,18 @@ impl Service for ElasticsearchService {
         Some(((), event))
     }
 
-    fn body_len(&self, request: &Arc<PreparedRequest>) -> usize {
-        request.body.len()
+    fn body_len(&self, request: &BulkRequest) -> usize {
+        request.prepared.body.len()
     }
 
-    fn send<'a>(&'a self, prepared: &'a Arc<PreparedRequest>) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, bulk: &'a BulkRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
-            let mut request = prepared.request();
+            let mut request = bulk.prepared.request();
             let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len().max(1);
             if let Some(url) = self.servers.get(turn) {
                 *request.url_mut() = url.clone();
             }
-            response::verdict(self.client.send(request).await, self.retry_partial)
+            response::verdict(self.client.send(request).await, bulk.documents, self.retry_partial)
         })
     }
 }

@@ -5,6 +5,8 @@ use qd_logs_model::SinkConfig;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
+use crate::http::Acknowledgement;
+
 /// The configuration, with Vector's keys. The `http` sink reads those that are ignored here.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,5 +55,7 @@ pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
         "framing": {"method": "newline_delimited"},
         "headers": config.org_id.map(|id| json!({"X-Axiom-Org-Id": id})),
     });
-    Ok(Box::new(super::http_config(http, node)?))
+    let mut http = super::http_config(http, node)?;
+    http.acknowledgement = Acknowledgement::Axiom;
+    Ok(Box::new(http))
 }

@@ -8,6 +8,8 @@ use qd_logs_model::{SinkConfig, Value};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
+use crate::http::Acknowledgement;
+
 /// The intake's limit on the events of a request.
 const MAX_EVENTS: Option<NonZeroUsize> = NonZeroUsize::new(1000);
 /// Its limit of 5 MB, less room for the separators.
@@ -76,5 +78,6 @@ pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     http.batch.max_events = http.batch.max_events.or(MAX_EVENTS).min(MAX_EVENTS);
     http.batch.max_bytes = http.batch.max_bytes.or(MAX_BYTES).min(MAX_BYTES);
     http.adapt = Some(join_tags);
+    http.acknowledgement = Acknowledgement::Empty;
     Ok(Box::new(http))
 }

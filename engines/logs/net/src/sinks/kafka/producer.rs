@@ -251,6 +251,7 @@ impl KafkaService {
         Verdict::Partial {
             again,
             refused,
+            duplicates: 0,
             why: reason,
         }
     }

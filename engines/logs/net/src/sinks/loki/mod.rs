@@ -4,6 +4,7 @@
 
 mod labels;
 mod push;
+mod repeats;
 mod response;
 
 use std::{collections::HashMap, sync::Arc};
@@ -32,6 +33,7 @@ use crate::{
 
 use labels::Pairs;
 use push::Entry;
+use repeats::RepeatTracker;
 
 /// Tenants whose last time is remembered for `out_of_order_action`.
 const MAX_TENANTS: usize = 10_000;
@@ -149,6 +151,7 @@ impl LokiConfig {
             schema,
             order: self.out_of_order_action,
             latest: HashMap::new(),
+            repeats: RepeatTracker::default(),
         };
         let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?.with_headers(&self.request.headers)?;
         let authorization = self.auth.as_ref().and_then(|a| a.header().ok());
@@ -221,6 +224,7 @@ struct LokiIntake {
     order: OutOfOrder,
     /// The latest time by tenant.
     latest: HashMap<Tenant, i64>,
+    repeats: RepeatTracker,
 }
 
 impl Intake<LokiService> for LokiIntake {
@@ -304,12 +308,13 @@ impl LokiIntake {
             }
         }
         labels.sort();
-        let entry = Entry {
+        let mut entry = Entry {
             labels,
             time,
             line: Bytes::from(line),
             metadata,
         };
+        entry.time = self.repeats.distinct_time(tenant.as_deref(), &entry);
         Ok(Some((tenant, entry)))
     }
 }

@@ -5,7 +5,6 @@ mod metrics;
 
 use bytes::Bytes;
 use chrono::Utc;
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use prost::Message;
 use qd_logs_codecs::Compression;
 use qd_logs_config::{
@@ -18,7 +17,7 @@ use serde::Deserialize;
 
 use super::{RequestSink, http::HttpConfig, protobuf::ProtobufService};
 use crate::{
-    http::{Auth, Client, HttpResponse, Protocol, RetryStrategy, endpoint, static_headers},
+    http::{Acknowledgement, Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
     request::{Batcher, Driver, Intake, Report},
 };
 
@@ -44,7 +43,9 @@ pub(super) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let inner: Box<dyn SinkConfig> = if codec == Some("otlp") {
         Box::new(decode::<OtlpConfig>(&protocol).map_err(within)?)
     } else {
-        Box::new(decode::<HttpConfig>(&protocol).map_err(within)?)
+        let mut http = decode::<HttpConfig>(&protocol).map_err(within)?;
+        http.acknowledgement = Acknowledgement::Otlp;
+        Box::new(http)
     };
     Ok(Box::new(ProtocolConfig(inner)))
 }
@@ -142,14 +143,13 @@ impl SinkConfig for OtlpConfig {
                 schema: cx.globals.log_schema.clone(),
                 started: Utc::now(),
             };
-            let report = Report::new(&cx);
             let service = ProtobufService {
                 client: Client::new(self.tls.as_ref(), Protocol::Any, &cx)?,
                 url,
                 headers: static_headers(&self.request.headers, self.auth.as_ref())?,
                 compression: self.compression,
                 retry: self.retry_strategy.clone(),
-                on_success: Some(Box::new(move |answer| count_rejected(answer, &report))),
+                acknowledgement: Acknowledgement::Otlp,
                 timestamp: log_time,
             };
             Ok(BuiltSink {
@@ -160,21 +160,6 @@ impl SinkConfig for OtlpConfig {
                 }),
             })
         })
-    }
-}
-
-/// Counts the records of a partial success as dropped. It does not identify them, and OTLP forbids a retry.
-fn count_rejected(answer: &HttpResponse, report: &Report) {
-    // The responses of all signals have the same fields.
-    let response = ExportLogsServiceResponse::decode(answer.body.clone());
-    if let Some(partial) = response.ok().and_then(|response| response.partial_success) {
-        let count = usize::try_from(partial.rejected_log_records).unwrap_or_default();
-        report.dropped(count, "request_failed", || {
-            format!(
-                "the receiver dropped {count} records: {}",
-                partial.error_message.escape_debug()
-            )
-        });
     }
 }
 

@@ -23,7 +23,7 @@ use super::{
     store::{Series, SeriesValue, Store},
 };
 use crate::{
-    http::{Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
+    http::{Acknowledgement, Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
     prometheus::proto::{Label, Metadata, NAME_LABEL, Sample, TimeSeries, WriteRequest},
     request::{Batcher, Driver, Intake, Report, encoded},
     sinks::{RequestSink, confined, protobuf::ProtobufService},
@@ -110,7 +110,7 @@ impl RemoteWriteConfig {
             headers,
             compression: self.compression.unwrap_or(Compression::Snappy),
             retry: self.retry_strategy.clone(),
-            on_success: None,
+            acknowledgement: Acknowledgement::EmptyOrJson,
             timestamp: sample_time,
         };
         let healthcheck: BoxFuture<'static, Result<(), String>> = match &converter.tenant {
