@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_core::{
-    Instant, Mono, Record, Schema, Severity, SourceId, Timestamp,
+    Instant, Mono, Record, Schema, Severity, SourceId, Timestamp, WatchCell,
     filter::FieldType,
     supervise::{Context, Engine, Health, ReplyTo, Request},
 };
@@ -20,13 +20,16 @@ use qd_logs_model::{InternalEvent, LogSchema};
 use tokio::{sync::broadcast::error::RecvError, task::JoinHandle, time::MissedTickBehavior};
 
 use crate::{
-    Changes, Error, Options, Pipeline, Plan, Snapshot, State, Tap, TapEvent, TapRequest,
+    Changes, DuplicateCounts, Error, Options, Pipeline, Plan, Snapshot, State, Tap, TapEvent, TapRequest,
     facade::{explain, full_catalog, load_errors},
 };
 
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which configuration files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The path, modification time and size of each configuration file.
+type Stamps = Vec<(PathBuf, Option<SystemTime>, u64)>;
 
 /// The source of a configuration.
 #[derive(Debug, Clone, PartialEq)]
@@ -59,8 +62,8 @@ impl Origin {
     }
 
     /// Returns the modification time and size of each file, including those in directories and glob matches.
-    fn stamps(&self) -> Vec<(PathBuf, Option<SystemTime>, u64)> {
-        fn stamp(path: &Path, depth: usize, out: &mut Vec<(PathBuf, Option<SystemTime>, u64)>) {
+    fn stamps(&self) -> Stamps {
+        fn stamp(path: &Path, depth: usize, out: &mut Stamps) {
             let meta = std::fs::metadata(path).ok();
             if meta.as_ref().is_some_and(std::fs::Metadata::is_dir) && depth > 0 {
                 let mut inside: Vec<_> = std::fs::read_dir(path)
@@ -82,6 +85,12 @@ impl Origin {
             }
         }
         out
+    }
+
+    /// Reads the stamps on a blocking thread, since their file system may hang.
+    fn spawn_stamps(&self) -> JoinHandle<Stamps> {
+        let origin = self.clone();
+        tokio::task::spawn_blocking(move || origin.stamps())
     }
 
     fn plan(&self, options: &LoadOptions, directory: Option<&Path>) -> Result<LoadedPlan, Error> {
@@ -204,8 +213,11 @@ impl Drop for StopOnDrop {
     }
 }
 
+/// The result of a reload, its warnings, and the stamps from before the files were read.
+type ReloadOutcome = (Result<Changes, String>, Vec<String>, Option<Stamps>);
+
 struct ReloadTask {
-    task: JoinHandle<(Result<Changes, String>, Vec<String>)>,
+    task: JoinHandle<ReloadOutcome>,
     asked: Option<ReplyTo<Reply>>,
 }
 
@@ -218,13 +230,14 @@ impl ReloadTask {
     ) -> ReloadTask {
         let (config, pipeline) = (config.clone(), pipeline.clone());
         let task = tokio::spawn(async move {
+            let stamps = config.origin.spawn_stamps().await.ok();
             match plan(config, directory).await {
                 Ok(read) => {
                     let plan = read.plan.clone();
                     let result = pipeline.reload(read.plan).await;
-                    (result.map_err(|e| explain(&e, &plan, &read.files)), read.odd)
+                    (result.map_err(|e| explain(&e, &plan, &read.files)), read.odd, stamps)
                 }
-                Err(e) => (Err(e.to_string()), Vec::new()),
+                Err(e) => (Err(e.to_string()), Vec::new(), stamps),
             }
         });
         ReloadTask { task, asked }
@@ -302,8 +315,19 @@ impl Engine for LogsEngine {
 impl LogsEngine {
     /// Runs a pipeline whose relative paths start in `directory`, or else in the process's working directory.
     /// Fails if the configuration is invalid or the pipeline fails.
-    pub async fn run_in(directory: Option<PathBuf>, config: EngineConfig, mut cx: Context<Self>) -> Result<(), Error> {
-        let mut stamps = config.origin.stamps();
+    pub async fn run_in(directory: Option<PathBuf>, config: EngineConfig, cx: Context<Self>) -> Result<(), Error> {
+        let duplicates = WatchCell::new(DuplicateCounts::default());
+        LogsEngine::run_counting(directory, config, duplicates, cx).await
+    }
+
+    /// As [`LogsEngine::run_in`], and updates `duplicates` along with the view.
+    pub async fn run_counting(
+        directory: Option<PathBuf>,
+        config: EngineConfig,
+        duplicates: WatchCell<DuplicateCounts>,
+        mut cx: Context<Self>,
+    ) -> Result<(), Error> {
+        let mut stamps = config.origin.spawn_stamps().await.unwrap_or_default();
         let LoadedPlan {
             plan,
             odd: warnings,
@@ -345,8 +369,15 @@ impl LogsEngine {
         let mut look = tokio::time::interval(POLL_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut reloading: Option<ReloadTask> = None;
+        let mut checking: Option<JoinHandle<Stamps>> = None;
         loop {
-            let idle = reloading.is_none();
+            let idle = reloading.is_none() && checking.is_none();
+            let checked = async {
+                match &mut checking {
+                    Some(task) => task.await,
+                    None => std::future::pending().await,
+                }
+            };
             let reloaded = async {
                 match &mut reloading {
                     Some(r) => (&mut r.task).await,
@@ -355,6 +386,7 @@ impl LogsEngine {
             };
             tokio::select! {
                 end = &mut ended => {
+                    duplicates.publish(pipeline.duplicates());
                     view.pipeline = pipeline.snapshot();
                     cx.publish(view);
                     return match end {
@@ -363,6 +395,7 @@ impl LogsEngine {
                     };
                 }
                 Ok(()) = changed.changed() => {
+                    duplicates.publish(pipeline.duplicates());
                     view.pipeline = snapshots.load();
                     cx.set_health(health(&view));
                     cx.publish(view.clone());
@@ -374,7 +407,8 @@ impl LogsEngine {
                 },
                 result = reloaded => {
                     let asked = reloading.take().and_then(|r| r.asked);
-                    let (result, odd) = result.unwrap_or_else(|e| (Err(e.to_string()), Vec::new()));
+                    let (result, odd, loaded) = result.unwrap_or_else(|e| (Err(e.to_string()), Vec::new(), None));
+                    stamps = loaded.unwrap_or(stamps);
                     view.reloading = false;
                     view.problem = result.as_ref().err().cloned();
                     match &result {
@@ -391,9 +425,10 @@ impl LogsEngine {
                         asked.send(Reply::Reloaded(result));
                     }
                 }
-                _ = look.tick(), if idle => {
-                    let now = config.origin.stamps();
-                    if now != stamps {
+                _ = look.tick(), if idle => checking = Some(config.origin.spawn_stamps()),
+                now = checked => {
+                    checking = None;
+                    if let Some(now) = now.ok().filter(|now| *now != stamps) {
                         stamps = now;
                         reloading = Some(ReloadTask::begin(&config, directory.clone(), &pipeline, None));
                         view.reloading = true;
@@ -410,7 +445,7 @@ impl LogsEngine {
                         if reloading.is_some() {
                             reply.send(Reply::Reloaded(Err("a reload is already in progress".to_owned())));
                         } else {
-                            stamps = config.origin.stamps();
+                            checking = None;
                             reloading = Some(ReloadTask::begin(&config, directory.clone(), &pipeline, Some(reply)));
                             view.reloading = true;
                             cx.publish(view.clone());

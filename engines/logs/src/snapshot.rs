@@ -1,7 +1,11 @@
 //! Snapshots of a running pipeline: metrics per component, and the edges between components.
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
+use qd_logs_model::{
+    Telemetry,
+    telemetry::{DUPLICATE_EVENTS, Reading},
+};
 use serde::Serialize;
 
 /// The kind of a component.
@@ -130,5 +134,34 @@ impl Snapshot {
     /// The component of this id.
     pub fn component(&self, id: &str) -> Option<&ComponentSnapshot> {
         self.components.iter().find(|c| &*c.id == id)
+    }
+}
+
+/// The number of events that each sink's receiver did not store because it had their ID already. They count neither as
+/// sent nor as lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DuplicateCounts(BTreeMap<String, u64>);
+
+impl DuplicateCounts {
+    pub(crate) fn from_telemetry(telemetry: &Telemetry) -> Self {
+        let mut counts = BTreeMap::new();
+        for (name, mut labels, reading) in telemetry.read() {
+            if let (DUPLICATE_EVENTS, Reading::Counter(count)) = (name, reading)
+                && let Some(id) = labels.remove("component_id")
+            {
+                counts.insert(id, count);
+            }
+        }
+        Self(counts)
+    }
+
+    /// Returns the count of a component.
+    pub fn get(&self, id: &str) -> u64 {
+        self.0.get(id).copied().unwrap_or(0)
+    }
+
+    /// Returns the sum of all components.
+    pub fn total(&self) -> u64 {
+        self.0.values().sum()
     }
 }

@@ -9,6 +9,7 @@
 //! not depend on it, nor on any particular component.
 
 pub mod batch;
+mod blocking;
 pub mod catalog;
 mod compat;
 pub mod component;
@@ -26,6 +27,7 @@ pub mod zone;
 mod zones;
 
 pub use batch::{Batch, EventKind, Line, Lines, LogBatch, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Origin, Rows};
+pub use blocking::blocking;
 pub use catalog::{Catalog, Entry};
 #[doc(hidden)]
 pub use compat::{Closed, Declined};

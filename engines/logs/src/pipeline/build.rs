@@ -13,7 +13,7 @@ use std::{
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use qd_core::{Severity, WatchCell};
-use qd_logs_model::{BoxFuture, BuildError, BuiltSink, Context, Sink, Source, Telemetry};
+use qd_logs_model::{BoxFuture, BuildError, BuiltSink, Context, Sink, Source, Telemetry, blocking};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
@@ -67,8 +67,11 @@ fn built<T>(id: &Arc<str>, result: std::thread::Result<Result<T, BuildError>>) -
 }
 
 impl Core {
-    /// Builds a component in a handover scope of its own, under which its listeners survive an upgrade.
+    /// Builds a component in a handover scope of its own, under which its listeners survive an upgrade. A build
+    /// may block on files, such as certificates and checkpoints.
     async fn scoped<F: Future>(&self, id: &str, build: F) -> F::Output {
+        let mut build = std::pin::pin!(build);
+        let build = std::future::poll_fn(|cx| blocking(|| build.as_mut().poll(cx)));
         qd_os::handover::scoped(self.scope.as_ref().map(|pane| format!("{pane}/{id}")), build).await
     }
 
@@ -90,7 +93,8 @@ impl Core {
         let cx = context(self, plan, common, "transform", false);
         let telemetry = cx.telemetry.clone();
         let tables = self.tables.lock().clone();
-        let made = std::panic::catch_unwind(AssertUnwindSafe(|| tables.within(|| transform.config.build(cx))));
+        let build = AssertUnwindSafe(|| tables.within(|| transform.config.build(cx)));
+        let made = blocking(|| std::panic::catch_unwind(build));
         Ok(Arc::new(TransformNode::new(
             common.id.clone(),
             built(&common.id, made)?,
@@ -121,7 +125,8 @@ impl Core {
             .telemetry
             .component(&sink.common.id, "sink", &sink.common.kind);
         let log = self.options.log.component(&sink.common.id);
-        buffer::open(&plan.globals.data_dir, &sink.common.id, &sink.buffer, &telemetry, &log).map_err(|error| {
+        let open = || buffer::open(&plan.globals.data_dir, &sink.common.id, &sink.buffer, &telemetry, &log);
+        blocking(open).map_err(|error| {
             Error::Buffer {
                 component: sink.common.id.to_string(),
                 error,

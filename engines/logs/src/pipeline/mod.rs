@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    Error, LoadedTables, Plan, Snapshot, StopReport,
+    DuplicateCounts, Error, LoadedTables, Plan, Snapshot, StopReport,
     buffer::{BufferIn, BufferOut, BufferProbe},
     graph::{Graph, TransformNode},
     meter::PortMeter,
@@ -218,6 +218,11 @@ impl Pipeline {
     pub fn snapshot(&self) -> Arc<Snapshot> {
         self.core.observe();
         self.core.snapshot.load()
+    }
+
+    /// Returns the current counts of duplicates.
+    pub fn duplicates(&self) -> DuplicateCounts {
+        DuplicateCounts::from_telemetry(self.telemetry())
     }
 
     /// Returns the metric registry.

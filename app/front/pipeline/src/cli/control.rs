@@ -66,6 +66,17 @@ pub(super) async fn serve(listener: UnixListener, pipeline: Pipeline) {
     }
 }
 
+/// Takes a snapshot, and adds the count of `duplicates` to each component.
+fn snapshot_json(pipeline: &Pipeline) -> Value {
+    let mut snapshot = serde_json::to_value(&*pipeline.snapshot()).unwrap_or_default();
+    let duplicates = pipeline.duplicates();
+    for component in snapshot["components"].as_array_mut().into_iter().flatten() {
+        let count = duplicates.get(component["id"].as_str().unwrap_or_default());
+        component["duplicates"] = count.into();
+    }
+    snapshot
+}
+
 async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
@@ -84,7 +95,7 @@ async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()
     let every = Duration::from_millis(request["every_ms"].as_u64().unwrap_or(1000).clamp(50, 3_600_000));
     match request["ask"].as_str() {
         Some("snapshots") => loop {
-            let text = serde_json::to_string(&*pipeline.snapshot()).unwrap_or_default();
+            let text = snapshot_json(pipeline).to_string();
             write.write_all(format!("{text}\n").as_bytes()).await?;
             tokio::time::sleep(every).await;
         },
@@ -163,7 +174,7 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Formats a snapshot as a table, followed by the components' errors.
+/// Formats a snapshot as a table, followed by the components' errors and duplicates.
 fn table(v: &Value) -> String {
     let head = [
         "id", "kind", "type", "in", "in/s", "out", "out/s", "errors", "dropped", "buffer", "busy", "state",
@@ -195,9 +206,13 @@ fn table(v: &Value) -> String {
     }
     let mut out = output::table(&head, &rows, 3..11);
     for c in components {
+        let id = plain(c["id"].as_str().unwrap_or_default());
         if let Some(error) = c["trouble"].as_str() {
-            let id = c["id"].as_str().unwrap_or_default();
-            out.push_str(&format!("{}: {}\n", plain(id), plain(error)));
+            out.push_str(&format!("{id}: {}\n", plain(error)));
+        }
+        if let Some(count) = c["duplicates"].as_u64().filter(|count| *count > 0) {
+            let duplicates = qd_kit::format::plural(count, "duplicate");
+            out.push_str(&format!("{id}: {duplicates} that the receiver already had\n"));
         }
     }
     out

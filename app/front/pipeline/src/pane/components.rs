@@ -8,7 +8,7 @@ use qd_core::{
     filter::FieldType::{Keyword, Number},
 };
 use qd_kit::{Chart, Column, Detail, Row, Series, Unit, field, format};
-use qd_logs::{ComponentSnapshot, EdgeSnapshot, Kind, Snapshot, State};
+use qd_logs::{ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};
 use qd_pane::view::known_fields;
 use qd_ui::Role;
 
@@ -123,7 +123,7 @@ pub(super) fn wiring_rows(pipeline: &Snapshot) -> Vec<Row<Item>> {
     tree::flatten(pipeline).into_iter().filter_map(row).collect()
 }
 
-pub(super) fn detail(id: &str, pipeline: &Snapshot) -> Option<Detail> {
+pub(super) fn detail(id: &str, pipeline: &Snapshot, duplicates: &DuplicateCounts) -> Option<Detail> {
     let component = pipeline.component(id)?;
     let state = match component.state {
         State::Running => "running",
@@ -143,6 +143,7 @@ pub(super) fn detail(id: &str, pipeline: &Snapshot) -> Option<Detail> {
     let received = flow(component.events_in, component.bytes_in, component.rate_in);
     let sent = flow(component.events_out, component.bytes_out, component.rate_out);
     let percent = component.utilization.map(|share| share * 100.0);
+    let duplicates = Some(duplicates.get(id)).filter(|count| *count > 0);
     let fields = [
         ("state", Some(state.to_owned())),
         ("error", component.trouble.as_deref().map(qd_logs_view::plain)),
@@ -150,6 +151,7 @@ pub(super) fn detail(id: &str, pipeline: &Snapshot) -> Option<Detail> {
         ("out", Some(sent)),
         ("errors", Some(component.errors.to_string())),
         ("lost", Some(format!("{} due to errors", component.lost))),
+        ("duplicates", duplicates.map(|count| format!("{count} that the receiver already had"))),
         ("filtered", Some(format!("{} intentionally", component.discarded))),
         ("busy", percent.map(|percent| format!("{percent:.1}% of the time"))),
         ("buffer", buffer),
@@ -174,7 +176,7 @@ pub(super) fn of_kind(pipeline: &Snapshot, kind: Kind) -> impl Iterator<Item = &
     pipeline.components.iter().filter(move |it| it.kind == kind)
 }
 
-pub(super) fn summary(pipeline: &Snapshot) -> String {
+pub(super) fn summary(pipeline: &Snapshot, duplicates: &DuplicateCounts) -> String {
     let all = || pipeline.components.iter();
     let count = |kind| format::plural(of_kind(pipeline, kind).count() as u64, kind_name(kind));
     let errors: u64 = all().map(|component| component.errors).sum();
@@ -182,6 +184,7 @@ pub(super) fn summary(pipeline: &Snapshot) -> String {
         Some([Kind::Source, Kind::Transform, Kind::Sink].map(count).join(", ")),
         (errors > 0).then(|| format::plural(errors, "error")),
         Some(format!("{} lost", format::count(all().map(lost).sum()))),
+        (duplicates.total() > 0).then(|| format::plural(duplicates.total(), "duplicate")),
         (pipeline.reloads > 0).then(|| format!("reloaded {}\u{d7}", pipeline.reloads)),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join(" \u{b7} ")

@@ -8,7 +8,7 @@ mod tree;
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use qd_core::{
-    Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard,
+    Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard, WatchCell,
     filter::FieldType,
     supervise::{Engine, PendingReply, Policy},
 };
@@ -17,7 +17,7 @@ use qd_kit::{
     View, format, line,
 };
 use qd_logs::{
-    Kind, Snapshot,
+    DuplicateCounts, Kind, Snapshot,
     engine::{Command, EngineConfig, LoadOptions, LogsEngine, Reply},
 };
 use qd_mux::PaneSpec;
@@ -72,6 +72,7 @@ struct PipelineView {
     name: String,
     handover_scope: Option<String>,
     history: RateHistory,
+    duplicates: WatchCell<DuplicateCounts>,
     records: Receiver<Record>,
     log: VecDeque<Entry>,
     tap: Option<EventTap>,
@@ -108,8 +109,12 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         ..Policy::default()
     };
     let (scope, directory) = (qd_os::handover::scope(), spec.cwd.as_deref().map(PathBuf::from));
-    let run =
-        move |config, cx| qd_os::handover::scoped(scope.clone(), LogsEngine::run_in(directory.clone(), config, cx));
+    let duplicates = WatchCell::new(DuplicateCounts::default());
+    let published = duplicates.clone();
+    let run = move |config, cx| {
+        let engine = LogsEngine::run_counting(directory.clone(), config, published.clone(), cx);
+        qd_os::handover::scoped(scope.clone(), engine)
+    };
     let handle = context
         .supervisor
         .start_with::<LogsEngine, _>(source.clone(), config, policy, run);
@@ -130,6 +135,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         name,
         handover_scope: qd_os::handover::scope(),
         history,
+        duplicates,
         records,
         log: VecDeque::new(),
         tap: None,
@@ -294,7 +300,7 @@ impl View for PipelineView {
 
     fn detail(&self, _: u16, cx: &Context<Self>) -> Option<Detail> {
         let mut detail = match cx.detail.section {
-            DETAILS => components::detail(&cx.selected()?.id, &self.pipeline())?,
+            DETAILS => components::detail(&cx.selected()?.id, &self.pipeline(), &self.duplicates.load())?,
             LOG => Detail::new(
                 format::plural(self.log.len() as u64, "log message"),
                 self.log.iter().map(|entry| entry.line.clone()).collect(),
@@ -350,7 +356,7 @@ impl View for PipelineView {
 
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
         let engine = self.handle.snapshot();
-        let text = components::summary(&engine.pipeline);
+        let text = components::summary(&engine.pipeline, &self.duplicates.load());
         Some(match engine.warnings.len() as u64 {
             _ if engine.reloading => line("reloading the configuration", Role::TextInfo),
             0 => line(text, Role::TextDim),

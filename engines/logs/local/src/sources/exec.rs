@@ -226,7 +226,7 @@ impl Exec {
             return Ok(());
         }
         let begin = tokio::time::Instant::now();
-        let mut child = match self.spawn() {
+        let mut child = match qd_logs_model::blocking(|| self.spawn()) {
             Ok(child) => child,
             Err(e) => {
                 let text = format!("cannot run `{}`: {e}", self.line());

@@ -201,7 +201,7 @@ impl Shared {
         drop(acks);
         if finished > 0 {
             if let Some(place) = done {
-                let _is_tried_again_with_the_next_sync = self.place.save(place);
+                let _is_tried_again_with_the_next_sync = qd_logs_model::blocking(|| self.place.save(place));
             }
             let left = self.less(finished);
             self.stats.filled(left, self.bytes.load(Ordering::Relaxed));

@@ -491,9 +491,11 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        if let Some(file) = self.take_dirty() {
-            let _best_effort = file.sync_data();
-        }
-        let _read_again_then = self.save_position();
+        qd_logs_model::blocking(|| {
+            if let Some(file) = self.take_dirty() {
+                let _best_effort = file.sync_data();
+            }
+            let _read_again_then = self.save_position();
+        });
     }
 }

@@ -307,7 +307,7 @@ impl Store {
             let last = store.outstanding.fetch_sub(1, Ordering::AcqRel) == 1;
             if last && store.ended.load(Ordering::Acquire) {
                 // The source has stopped, so the last token must save.
-                store.save();
+                qd_logs_model::blocking(|| store.save());
             }
         })
     }

@@ -231,7 +231,7 @@ impl FileSource {
     async fn take_directory(&self, shutdown: &mut Shutdown) -> Result<Option<Store>, ComponentError> {
         let begin = Instant::now();
         loop {
-            match Store::open(&self.dir) {
+            match qd_logs_model::blocking(|| Store::open(&self.dir)) {
                 Ok(store) => return Ok(Some(store)),
                 Err(StoreError::Busy { ref pid, .. })
                     if *pid == std::process::id().to_string() && begin.elapsed() < HANDOVER_TIMEOUT => {}
