@@ -304,16 +304,15 @@ impl PipeTask {
 
     /// Writes to the file or command, reopening or restarting it after a failure.
     async fn write(&mut self, text: &str) -> std::io::Result<()> {
+        let mut is_regular_file = false;
         let mut stream = match (self.stream.take(), &self.plan.to) {
             (Some(stream), _) => stream,
-            (None, PipeTarget::File(path)) => Box::new(
-                tokio::fs::File::options()
-                    .append(true)
-                    .create(true)
-                    .mode(0o600)
-                    .open(path)
-                    .await?,
-            ),
+            (None, PipeTarget::File(path)) => {
+                let mut options = tokio::fs::File::options();
+                let file = options.append(true).create(true).mode(0o600).open(path).await?;
+                is_regular_file = file.metadata().await?.is_file();
+                Box::new(file)
+            }
             (None, PipeTarget::Command(line)) => {
                 let mut command = tokio::process::Command::new("/bin/sh");
                 command.args(["-c", line]).current_dir(&self.plan.cwd);
@@ -331,7 +330,8 @@ impl PipeTask {
         };
         stream.write_all(text.as_bytes()).await?;
         stream.flush().await?;
-        self.stream = Some(stream);
+        // A regular file is opened for each write, because it may have been rotated.
+        self.stream = (!is_regular_file).then_some(stream);
         Ok(())
     }
 

@@ -270,7 +270,11 @@ impl PathConfinement {
     pub fn prepare(&mut self, path: &Path) -> Result<PathBuf, ConfineError> {
         let bad = |p: &Path, e: io::Error| ConfineError::Folder(p.display().to_string(), e.to_string());
         let canonical = match &self.canonical {
-            Some(c) => c.clone(),
+            Some(canonical) => {
+                // It may have been removed since.
+                std::fs::create_dir_all(canonical).map_err(|e| bad(canonical, e))?;
+                canonical.clone()
+            }
             None => {
                 std::fs::create_dir_all(&self.base).map_err(|e| bad(&self.base, e))?;
                 self.base.canonicalize().map_err(|e| bad(&self.base, e))?

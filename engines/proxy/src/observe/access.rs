@@ -58,16 +58,21 @@ fn open(path: &Path) -> std::io::Result<File> {
     qd_os::private::options().append(true).create(true).open(path)
 }
 
-/// Whether the path still leads to the file.
-fn is_there(path: &Path, file: &File) -> bool {
-    let id = |m: std::fs::Metadata| (m.dev(), m.ino());
-    let there = std::fs::metadata(path).map(id).ok();
-    there.is_some() && there == file.metadata().map(id).ok()
+/// Appends to the file that `path` leads to, which is another one after a rotation.
+fn append(path: &Path, file: &mut File, text: &str) -> std::io::Result<()> {
+    if !qd_os::socket::is_same_file(file, path) {
+        match open(path) {
+            Ok(new) => *file = new,
+            Err(error) if file.metadata()?.nlink() == 0 => return Err(error),
+            // A renamed file is better than none.
+            Err(_) => {}
+        }
+    }
+    file.write_all(text.as_bytes())
 }
 
 fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts) {
     let mut batch = String::new();
-    let mut looked = std::time::Instant::now();
     loop {
         let first = lines.recv_timeout(ROTATION_CHECK_INTERVAL);
         let mut count = 0;
@@ -81,16 +86,9 @@ fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts)
                 count += 1;
             }
         }
-        if looked.elapsed() >= ROTATION_CHECK_INTERVAL {
-            looked = std::time::Instant::now();
-            if !is_there(path, &file)
-                && let Ok(new) = open(path)
-            {
-                file = new;
-            }
-        }
-        match file.write_all(batch.as_bytes()) {
+        match append(path, &mut file, &batch) {
             Ok(()) => counts.written.fetch_add(count, Ordering::Relaxed),
+            Err(_) if count == 0 => 0,
             Err(e) => {
                 tracing::warn!(target: "qd_proxy::access", "cannot write the access log: {e}");
                 counts.lost.fetch_add(count, Ordering::Relaxed)
@@ -292,12 +290,6 @@ mod tests {
             std::thread::yield_now();
         }
         std::fs::rename(&path, dir.path().join("old")).unwrap();
-        let mut tries = 0;
-        while !path.exists() {
-            tries += 1;
-            assert!(tries < 20_000, "it was not made again");
-            std::thread::sleep(Duration::from_millis(1));
-        }
         log.offer("two\n".to_owned());
         while log.counts().0 < 2 {
             std::thread::yield_now();

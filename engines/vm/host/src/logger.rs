@@ -20,9 +20,37 @@ pub(crate) fn open(path: &str) -> Result<File, String> {
         .map_err(|e| format!("cannot open {path} for writing: {e}"))
 }
 
+/// A named pipe, or a file that is reopened after a rotation.
+#[derive(Debug)]
+pub(crate) struct LogFile {
+    path: String,
+    file: File,
+}
+
+impl LogFile {
+    pub(crate) fn open(path: &str) -> Result<Self, String> {
+        Ok(Self {
+            path: path.to_owned(),
+            file: open(path)?,
+        })
+    }
+
+    pub(crate) fn append(&mut self, line: &str) -> std::io::Result<()> {
+        let is_regular = self.file.metadata().is_ok_and(|meta| meta.is_file());
+        // Inside a jail the path may not exist, and the open file is then the only one.
+        if is_regular
+            && !qd_os::socket::is_same_file(&self.file, self.path.as_ref())
+            && let Ok(file) = open(&self.path)
+        {
+            self.file = file;
+        }
+        self.file.write_all(line.as_bytes())
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Logger {
-    file: Option<File>,
+    file: Option<LogFile>,
     settings: Settings,
     lost: u64,
 }
@@ -31,7 +59,7 @@ impl Logger {
     /// Applies `PUT /logger`. Omitted settings keep their values.
     pub(crate) fn update(&mut self, s: Settings) -> Result<(), String> {
         if let Some(path) = &s.log_path {
-            self.file = Some(open(path)?);
+            self.file = Some(LogFile::open(path)?);
         }
         let old = std::mem::take(&mut self.settings);
         self.settings = Settings {
@@ -68,7 +96,7 @@ impl Logger {
             head.push_str(origin);
         }
         let line = format!("{head}] {}\n", text.replace(char::is_control, " "));
-        if file.write_all(line.as_bytes()).is_err() {
+        if file.append(&line).is_err() {
             self.lost += 1;
         }
     }
@@ -79,4 +107,20 @@ pub(crate) fn timestamp() -> Timestamp {
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();
     Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotated_log_is_reopened() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("vm.log");
+        let mut log = LogFile::open(path.to_str().unwrap()).unwrap();
+        log.append("one\n").unwrap();
+        std::fs::rename(&path, dir.path().join("vm.log.1")).unwrap();
+        log.append("two\n").unwrap();
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "two\n");
+    }
 }

@@ -1,8 +1,6 @@
 //! An instance's metrics as JSON lines, with Firecracker's names. Each line has the deltas since the previous one.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
 
 use qd_vm::model::extras::MetricsLabels;
 use serde_json::{Value, json};
@@ -11,7 +9,7 @@ use crate::logger;
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    file: Option<File>,
+    file: Option<logger::LogFile>,
     calls: BTreeMap<(&'static str, String), u64>,
     /// The machine's counters at the last flush.
     last: Value,
@@ -49,7 +47,7 @@ fn name_of(path: &str) -> &'static str {
 impl Metrics {
     /// Writes to this file from now on.
     pub(crate) fn open(&mut self, path: &str) -> Result<(), String> {
-        self.file = Some(logger::open(path)?);
+        self.file = Some(logger::LogFile::open(path)?);
         Ok(())
     }
 
@@ -98,7 +96,7 @@ impl Metrics {
         }
         line["logger"] = json!({ "missed_metrics_count": self.lost });
         let Some(file) = &mut self.file else { return };
-        if file.write_all(format!("{line}\n").as_bytes()).is_err() {
+        if file.append(&format!("{line}\n")).is_err() {
             self.lost += 1;
         }
     }

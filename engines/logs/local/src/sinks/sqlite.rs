@@ -16,9 +16,9 @@
 //!
 //! The database is in WAL mode. Rows are inserted in transactions of up to 10,000 events, and a batch is acknowledged
 //! on commit. Acknowledged events survive a process crash, and with `full` a machine crash too. The sink retries while
-//! the disk is full or the database is locked.
+//! the disk is full or the database is locked. A database that was renamed or deleted is created again.
 
-use std::{path::PathBuf, time::Duration};
+use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 
 use futures::FutureExt;
 use qd_core::{Severity, retry::RetryPolicy};
@@ -98,14 +98,16 @@ impl SinkConfig for SqliteConfig {
                 }
             }
             let config = self.clone();
-            let opened = tokio::task::spawn_blocking(move || config.open()).await;
-            let connection = opened
+            let open = move || config.open().map(|connection| (connection, config.file_id()));
+            let (connection, file_id) = tokio::task::spawn_blocking(open)
+                .await
                 .map_err(|e| BuildError::new(e.to_string()))?
                 .map_err(|e| BuildError::at("path", format!("cannot open `{}`: {e}", self.path.display())))?;
             let sink = Sqlite {
                 insert: self.insert(),
-                columns: self.columns.clone(),
+                config: self.clone(),
                 connection,
+                file_id,
                 schema: cx.globals.log_schema.clone(),
                 report: Reporter::new(&cx),
             };
@@ -160,6 +162,11 @@ impl SqliteConfig {
         Ok(db)
     }
 
+    /// Returns the device and inode at `path`. Opening the file instead would drop SQLite's locks when it is closed.
+    fn file_id(&self) -> Option<(u64, u64)> {
+        self.path.metadata().ok().map(|meta| (meta.dev(), meta.ino()))
+    }
+
     fn insert(&self) -> String {
         let names = self.names();
         let places = vec!["?"; names.len()].join(", ");
@@ -173,8 +180,10 @@ impl SqliteConfig {
 
 struct Sqlite {
     connection: Connection,
+    /// The device and inode of the connection's file.
+    file_id: Option<(u64, u64)>,
     insert: String,
-    columns: Vec<(String, OwnedTargetPath)>,
+    config: SqliteConfig,
     schema: LogSchema,
     report: Reporter,
 }
@@ -271,7 +280,22 @@ impl Sqlite {
         }
     }
 
+    fn reopen_if_replaced(&mut self) -> rusqlite::Result<()> {
+        if self.file_id.is_some() && self.file_id == self.config.file_id() {
+            return Ok(());
+        }
+        // A renamed database leaves its WAL behind, and SQLite does not checkpoint it on closing.
+        let _best_effort = self.connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+        // The old connection must be closed first, since both would use the same WAL.
+        self.connection = Connection::open_in_memory()?;
+        self.file_id = None;
+        self.connection = self.config.open()?;
+        self.file_id = self.config.file_id();
+        Ok(())
+    }
+
     fn transaction<'a>(&mut self, batches: &'a [Batch]) -> rusqlite::Result<TransactionResult<'a>> {
+        self.reopen_if_replaced()?;
         let (mut bytes, mut refused) = (0, Vec::new());
         let transaction = self.connection.transaction()?;
         {
@@ -280,13 +304,14 @@ impl Sqlite {
                 let Batch::Logs(logs) = batch else { continue };
                 for i in 0..logs.len() {
                     let event = EventRef::Row(logs, i);
-                    let row: Vec<Sql> = match self.columns.is_empty() {
+                    let row: Vec<Sql> = match self.config.columns.is_empty() {
                         true => {
                             let value = logs.value(i);
                             let time = self.schema.timestamp_key.as_ref().and_then(|p| value.get(p)).cloned();
                             vec![time.map_or(Sql::Null, sql), Sql::Text(value.to_string())]
                         }
                         false => self
+                            .config
                             .columns
                             .iter()
                             .map(|(_, path)| event.field(path).map_or(Sql::Null, sql))

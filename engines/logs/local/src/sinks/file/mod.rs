@@ -5,6 +5,8 @@
 //! crash can, since files are synced only on close. With compression, each chunk is a complete gzip member or zstd
 //! frame. A file left by a killed process is truncated to its last complete one before it is appended to.
 //!
+//! Each write first checks that the path still leads to the open file, so a rotation needs no signal.
+//!
 //! On a full disk or quota the sink logs an error and retries, applying backpressure and losing nothing. Other open or
 //! write errors drop that file's events, which are counted and reported as undelivered.
 

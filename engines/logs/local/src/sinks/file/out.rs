@@ -4,15 +4,24 @@ use std::{
     fs::{File, OpenOptions},
     io::{self, Write},
     os::unix::fs::{FileExt, OpenOptionsExt},
-    path::Path,
+    path::{Path, PathBuf},
     time::Instant,
 };
 
 use qd_logs_codecs::{StreamCompression, members};
 use qd_logs_model::{Counter, Finalizers};
 
+/// The events that a file had not written when it was closed.
+pub(super) struct Backlog {
+    pending: Vec<u8>,
+    packed: Vec<u8>,
+    pub(super) events: usize,
+    pub(super) waiting: Vec<Finalizers>,
+}
+
 pub(super) struct OutFile {
     file: File,
+    path: PathBuf,
     compression: StreamCompression,
     pub(super) opened: Instant,
     /// When its last event arrived.
@@ -70,6 +79,7 @@ impl OutFile {
             packed: Vec::new(),
             done: 0,
             tagged: None,
+            path: path.to_owned(),
             file,
         };
         if empty {
@@ -101,8 +111,39 @@ impl OutFile {
         self.pending.is_empty() && self.packed.is_empty()
     }
 
+    /// Returns whether the file was renamed or deleted, so that its path leads to another file or to none.
+    pub(super) fn is_replaced(&self) -> bool {
+        // A path that cannot be examined could not be reopened either.
+        !qd_os::socket::is_same_file(&self.file, &self.path) && self.path.try_exists().is_ok()
+    }
+
+    /// Removes the unwritten events, including all of a partially written chunk.
+    pub(super) fn take_backlog(&mut self) -> Backlog {
+        let backlog = Backlog {
+            pending: std::mem::take(&mut self.pending),
+            packed: std::mem::take(&mut self.packed),
+            events: self.events,
+            waiting: std::mem::take(&mut self.waiting),
+        };
+        self.discard();
+        backlog
+    }
+
+    /// Takes over the events of the file that this newly opened one replaces.
+    pub(super) fn resume(&mut self, backlog: Backlog) {
+        self.packed.extend(backlog.packed);
+        self.pending = backlog.pending;
+        self.events = backlog.events;
+        self.waiting = backlog.waiting;
+    }
+
     /// Writes all pending data. After an error, the next call resumes where this one stopped.
     pub(super) fn flush(&mut self) -> io::Result<usize> {
+        // A truncation, as to free space, has removed the start of the chunk.
+        let is_truncated = |meta: std::fs::Metadata| meta.is_file() && meta.len() < self.done as u64;
+        if self.done > 0 && self.file.metadata().is_ok_and(is_truncated) {
+            self.done = 0;
+        }
         let mut written = 0;
         loop {
             while let Some(rest) = self.packed.get(self.done..).filter(|r| !r.is_empty()) {
@@ -132,7 +173,7 @@ impl OutFile {
     }
 
     /// Discards unwritten data, and rolls back a partially written chunk if possible.
-    pub(super) fn discard(&mut self) {
+    fn discard(&mut self) {
         if self.done > 0
             && let Ok(len) = self.file.metadata().map(|m| m.len())
         {

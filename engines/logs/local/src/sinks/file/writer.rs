@@ -18,7 +18,7 @@ use qd_os::clock::{ClockHistory, ClockReading};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Truncate, out::OutFile};
+use super::{Truncate, out::{Backlog, OutFile}};
 use crate::sinks::report::Reporter;
 
 /// A file's buffer is flushed at this size.
@@ -222,7 +222,9 @@ impl Writer {
     fn append(&mut self, rendered: &str, batch: &Batch, some: Option<&[usize]>) {
         let count = some.map_or(batch.len(), <[usize]>::len);
         let empty = self.must_truncate(rendered);
-        if empty && self.files.contains_key(rendered) {
+        // `flush` also checks this, but by then the events are encoded and can no longer become dead letters.
+        let is_stale = |file: &OutFile| some.is_some() && file.is_clean() && file.is_replaced();
+        if self.files.get(rendered).is_some_and(|file| empty || is_stale(file)) {
             self.close(rendered);
         }
         if !self.files.contains_key(rendered) {
@@ -367,6 +369,7 @@ impl Writer {
         let mut backoff = RETRIES.backoff();
         let mut waited = false;
         loop {
+            self.reopen_if_replaced(rendered);
             let Some(file) = self.files.get_mut(rendered) else {
                 return;
             };
@@ -396,23 +399,45 @@ impl Writer {
             let Some(file) = self.files.get_mut(rendered) else {
                 return;
             };
-            let lost = file.events;
-            for waiting in file.waiting.drain(..) {
-                waiting.report(Delivery::Errored);
-            }
-            file.discard();
-            self.report.telemetry.error("failed_writing_file", "sending");
-            self.report
-                .telemetry
-                .discarded(lost as u64, qd_logs_model::telemetry::Intent::Unintended);
-            self.report.log_limited("failed_writing_file", Severity::Error, || {
-                format!(
-                    "cannot write `{}`, dropped {lost} events: {error}",
-                    rendered.escape_debug()
-                )
-            });
-            return;
+            let backlog = file.take_backlog();
+            return self.drop_backlog(rendered, backlog, &error);
         }
+    }
+
+    /// Moves the unwritten events of a file that was rotated away to the file that now has its path.
+    fn reopen_if_replaced(&mut self, rendered: &str) {
+        let replaced = self.files.get_mut(rendered).filter(|file| !file.is_clean() && file.is_replaced());
+        let Some(backlog) = replaced.map(OutFile::take_backlog) else {
+            return;
+        };
+        // A deleted file frees its space only once it is closed.
+        self.close(rendered);
+        match self.open(rendered, false) {
+            Ok(mut file) => {
+                file.resume(backlog);
+                self.files.insert(rendered.to_owned(), file);
+                self.open_files.set(self.files.len() as f64);
+            }
+            Err(error) => self.drop_backlog(rendered, backlog, &error),
+        }
+    }
+
+    /// Counts and logs events that cannot be written, and reports them as undelivered.
+    fn drop_backlog(&mut self, rendered: &str, backlog: Backlog, error: &io::Error) {
+        let lost = backlog.events;
+        for waiting in backlog.waiting {
+            waiting.report(Delivery::Errored);
+        }
+        self.report.telemetry.error("failed_writing_file", "sending");
+        self.report
+            .telemetry
+            .discarded(lost as u64, qd_logs_model::telemetry::Intent::Unintended);
+        self.report.log_limited("failed_writing_file", Severity::Error, || {
+            format!(
+                "cannot write `{}`, dropped {lost} events: {error}",
+                rendered.escape_debug()
+            )
+        });
     }
 
     fn close(&mut self, rendered: &str) {

@@ -267,3 +267,33 @@ async fn wrong_configurations_are_refused() {
         "dangerously_allow_unconfined_template_resolution": true});
     assert!(build(&cx, "file", odd).await.is_ok());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_after_a_rotation_reach_the_path() {
+    let rotations: [fn(&Path); 5] = [
+        |path| fs::rename(path, path.with_extension("1")).unwrap(),
+        |path| {
+            fs::rename(path, path.with_extension("2")).unwrap();
+            fs::write(path, "").unwrap();
+        },
+        |path| fs::remove_file(path).unwrap(),
+        |path| fs::write(path, "").unwrap(),
+        |path| fs::remove_dir_all(path.parent().unwrap()).unwrap(),
+    ];
+    let plain: fn(&Path) -> String = |path| fs::read_to_string(path).unwrap();
+    let formats = [("none", plain), ("gzip", gunzip), ("zstd", unzstd)];
+    let check = |name: &'static str, (compression, read): (&'static str, fn(&Path) -> String)| async move {
+        let dir = tempfile::tempdir().unwrap();
+        let (template, path) = (dir.path().join("logs").join(name), dir.path().join("logs/even.log"));
+        let sink = start("file", config(template, json!({"compression": compression}))).await;
+        assert_eq!(sink.deliver(batch([n(0)])).await, Delivery::Delivered);
+        for (rotate, number) in rotations.into_iter().zip([2, 4, 6, 8, 10]) {
+            rotate(&path);
+            assert_eq!(sink.deliver(batch([n(number)])).await, Delivery::Delivered);
+            assert_eq!(read(&path), format!("line {number}\n"), "{name} {compression}");
+        }
+        assert_eq!(counter(&sink.end().await, "component_sent_events_total"), 6);
+    };
+    let checks = ["even.log", "{{ app }}.log"].map(|name| formats.map(|format| check(name, format)));
+    futures::future::join_all(checks.into_iter().flatten()).await;
+}

@@ -157,3 +157,22 @@ async fn wrong_configurations_are_refused() {
     .unwrap();
     assert!(e.message.contains("did you mean `stdout`"), "{}", e.message);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotated_database_keeps_its_rows_and_is_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, rotated) = (dir.path().join("logs.db"), dir.path().join("old.db"));
+    let rows = |path: &std::path::Path| -> i64 {
+        let database = rusqlite::Connection::open(path).unwrap();
+        database.query_row("SELECT count(*) FROM logs", [], |row| row.get(0)).unwrap()
+    };
+    let events = |count| batch(vec![json!({"message": "m"}); count]);
+    let sink = start("sqlite", json!({"path": path})).await;
+    assert_eq!(sink.deliver(events(1)).await, Delivery::Delivered);
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!(sink.deliver(events(2)).await, Delivery::Delivered);
+    std::fs::rename(&path, &rotated).unwrap();
+    assert_eq!(sink.deliver(events(3)).await, Delivery::Delivered);
+    sink.end().await;
+    assert_eq!((rows(&rotated), rows(&path)), (2, 3));
+}
