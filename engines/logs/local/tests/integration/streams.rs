@@ -407,12 +407,12 @@ fn a_descriptor_is_read_to_its_end() {
 #[cfg(unix)]
 fn fake_journal(dir: &Path) -> std::path::PathBuf {
     let path = dir.join("journalctl");
-    // Records its arguments, prints the entries after the requested cursor, and keeps running.
+    // Records its arguments, prints the entries from the requested cursor on, and keeps running.
     let script = r#"#!/bin/sh
 if [ "$1" = --version ]; then echo "systemd 249 (249.1)"; exit; fi
 echo "$@" >> "$(dirname "$0")/asked"
 from=1
-for a in "$@"; do case "$a" in --after-cursor=c*) from=$((${a#--after-cursor=c} + 1));; esac; done
+for a in "$@"; do case "$a" in --cursor=c*) from=${a#--cursor=c};; esac; done
 for i in 1 2 3 4 5; do
   [ $i -ge $from ] && echo "{\"__CURSOR\":\"c$i\",\"MESSAGE\":\"m$i\",\"_HOSTNAME\":\"h\",\"PRIORITY\":\"6\",\"_SYSTEMD_UNIT\":\"u$((i % 2)).service\",\"__REALTIME_TIMESTAMP\":\"1700000000000000\"}"
 done
@@ -462,7 +462,7 @@ fn the_journal_resumes_after_its_cursor() {
         asked.lines().collect::<Vec<_>>(),
         [
             "--follow --all --show-cursor --output=json --no-tail --boot --since=2000-01-01",
-            "--follow --all --show-cursor --output=json --no-tail --boot --after-cursor=c6 --merge"
+            "--follow --all --show-cursor --output=json --no-tail --cursor=c6 --merge"
         ]
     );
 }

@@ -1,31 +1,28 @@
 //! The `journald` source: reads systemd's journal through `journalctl --follow --output=json`.
 //!
-//! The cursor of the last contiguously delivered entry is saved (write, fsync, rename), and a restart resumes after it.
+//! The cursor of the last contiguously delivered entry is saved (write, fsync, rename), and a restart resumes after it,
+//! in whichever boot that is. `current_boot_only` decides only where reading starts without a checkpoint.
+
+mod checkpoint;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::BytesMut;
 use chrono::{DateTime, Utc};
 use memchr::memchr;
-use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_config::common::Acknowledgements;
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, ComponentError, Context, Delivery, Entry, EventKind, Finalizers, LogBatch, LogEvent,
-    LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Token, Value,
-    batch::MAX_BATCH_EVENTS,
+    Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, Finalizers, LogBatch, LogEvent,
+    LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Value,
+    batch::MAX_BATCH_EVENTS, blocking,
 };
-use qd_os::atomic::{self, Fsync};
 use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
 use tokio::{
@@ -35,13 +32,20 @@ use tokio::{
 use vrl::path::OwnedValuePath;
 
 use super::{keys::legacy_namespace, stream::SourceReporter};
+use checkpoint::{Cursors, Position};
 
 const CURSOR_FILE: &str = "checkpoint.txt";
 /// How long a batch waits for more entries.
 const LINGER: Duration = Duration::from_millis(10);
 /// The time before journalctl is started again.
 const BACKOFF: Duration = Duration::from_secs(1);
+/// How long journalctl may take to exit after its output has ended.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ENTRY_BYTES: usize = 64 << 20;
+/// The versions in which `--follow` implies `--boot`, even after `--boot=all`. Only `--merge` prevents that.
+const FOLLOWS_ONE_BOOT: std::ops::RangeInclusive<u32> = 250..=257;
+/// The failed attempts to read earlier boots after which the current one is followed anyway.
+const MAX_BACKLOG_FAILURES: u32 = 5;
 
 type Matches = BTreeMap<String, BTreeSet<String>>;
 
@@ -135,13 +139,6 @@ impl SourceConfig for Config {
                 .map_err(|e| BuildError::at("data_dir", format!("cannot create {}: {e}", dir.display())))?;
             let program = self.journalctl_path.clone().unwrap_or_else(|| "journalctl".into());
             let version = systemd_version(&program).await?;
-            // `--boot=all` came with 258; from 250 to 257 `--follow` implies the current boot.
-            if !self.current_boot_only && (250..=257).contains(&version) {
-                let text = format!(
-                    "systemd {version} cannot follow all boots (unsupported in versions 250 to 257); set it to true"
-                );
-                return Err(BuildError::at("current_boot_only", text));
-            }
             Ok(Box::new(Journal {
                 received: SourceReporter::new(&cx, "journald"),
                 config: self.clone(),
@@ -179,100 +176,6 @@ async fn systemd_version(program: &Path) -> Result<u32, BuildError> {
         })
 }
 
-/// Tracks and saves the cursor of delivered entries.
-#[derive(Debug)]
-struct Cursors {
-    path: PathBuf,
-    state: Mutex<CursorState>,
-    ended: AtomicBool,
-    writing: Mutex<()>,
-}
-
-#[derive(Debug, Default)]
-struct CursorState {
-    saved: Option<String>,
-    /// The cursor of the last contiguously delivered batch.
-    current: Option<String>,
-    next: u64,
-    /// The first batch that is not delivered.
-    first: u64,
-    done: BTreeMap<u64, String>,
-}
-
-impl Cursors {
-    fn open(path: &Path) -> Result<Cursors, BuildError> {
-        let saved = match fs::read_to_string(path) {
-            Ok(text) => text.lines().next().map(str::to_owned).filter(|c| !c.is_empty()),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => None,
-            Err(e) => {
-                let text = format!("cannot read the cursor from {}: {e}", path.display());
-                return Err(BuildError::at("data_dir", text));
-            }
-        };
-        Ok(Cursors {
-            path: path.to_owned(),
-            state: Mutex::new(CursorState {
-                current: saved.clone(),
-                saved,
-                ..CursorState::default()
-            }),
-            ended: AtomicBool::new(false),
-            writing: Mutex::new(()),
-        })
-    }
-
-    fn token(self: &Arc<Self>, aborted: &Arc<AtomicBool>, cursor: String) -> Token {
-        let n = {
-            let mut s = self.state.lock();
-            s.next += 1;
-            s.next - 1
-        };
-        let all = self.clone();
-        Token::abort_flag(aborted.clone(), move |delivery| {
-            if delivery == Delivery::Errored {
-                return;
-            }
-            let mut s = all.state.lock();
-            s.done.insert(n, cursor);
-            while let Some(cursor) = {
-                let first = s.first;
-                s.done.remove(&first)
-            } {
-                s.current = Some(cursor);
-                s.first += 1;
-            }
-            let over = s.first == s.next;
-            drop(s);
-            if over && all.ended.load(Ordering::Acquire) {
-                // The source has stopped, so the last token must save. On failure, entries are reread after a restart.
-                let _lost = all.save();
-            }
-        })
-    }
-
-    fn save(&self) -> io::Result<()> {
-        let _one = self.writing.lock();
-        let current = {
-            let s = self.state.lock();
-            if s.current == s.saved {
-                return Ok(());
-            }
-            s.current.clone()
-        };
-        if let Some(cursor) = &current {
-            let line = format!("{cursor}\n");
-            atomic::write(
-                &self.path,
-                self.path.with_extension("new"),
-                line.as_bytes(),
-                Fsync::File,
-            )?;
-        }
-        self.state.lock().saved = current;
-        Ok(())
-    }
-}
-
 struct Journal {
     config: Config,
     cx: Context,
@@ -290,31 +193,30 @@ struct Record {
     cursor: Option<String>,
 }
 
+/// What one run of journalctl reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// The existing entries of all boots.
+    Backlog,
+    /// Existing and new entries.
+    Follow,
+}
+
+/// The state of reading, which outlasts a run of journalctl.
+struct ReadState {
+    /// The end of what was sent, so that restarting journalctl repeats nothing.
+    sent: Option<Position>,
+    /// Whether no entry was read in this run of journalctl.
+    is_first_entry: bool,
+    /// Whether this run should begin with the entry of `sent`. It does not if it is limited to a later boot.
+    expects_sent_entry: bool,
+}
+
 impl Source for Journal {
     fn run(self: Box<Self>, out: SourceOut, mut shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            // The last cursor sent, so that restarting journalctl repeats nothing.
-            let mut sent = self.cursors.state.lock().current.clone();
-            while !shutdown.is_set() {
-                match self.command(sent.as_deref()).spawn() {
-                    Ok(mut child) => {
-                        let over = self.follow(&mut child, &mut sent, &out, &mut shutdown).await;
-                        end(&mut child).await;
-                        if over.is_err() {
-                            break;
-                        }
-                    }
-                    Err(e) => {
-                        let text = format!("cannot run {}: {e}", self.program.display());
-                        self.received.error("command_failed", text);
-                    }
-                }
-                tokio::select! {
-                    () = tokio::time::sleep(BACKOFF) => {}
-                    () = shutdown.wait() => {}
-                }
-            }
-            self.cursors.ended.store(true, Ordering::Release);
+            let _pipeline_closed = self.read_until_shutdown(&out, &mut shutdown).await;
+            self.cursors.end();
             self.save().await;
             Ok(())
         })
@@ -331,24 +233,122 @@ async fn end(child: &mut Child) {
 }
 
 impl Journal {
-    fn command(&self, cursor: Option<&str>) -> Command {
+    async fn read_until_shutdown(&self, out: &SourceOut, shutdown: &mut Shutdown) -> Result<(), PipelineClosed> {
+        let mut state = ReadState {
+            sent: self.cursors.position(),
+            is_first_entry: true,
+            expects_sent_entry: true,
+        };
+        let mut backlog_failures = 0;
+        // A local journal gets no new boot while this process runs, so its backlog is read once.
+        let mut pass = if self.needs_backlog_pass(state.sent.as_ref()) { Pass::Backlog } else { Pass::Follow };
+        while !shutdown.is_set() {
+            let has_succeeded = self.run_journalctl(pass, &mut state, out, shutdown).await?;
+            if shutdown.is_set() {
+                break;
+            }
+            if pass == Pass::Backlog {
+                backlog_failures += u32::from(!has_succeeded);
+                if backlog_failures == MAX_BACKLOG_FAILURES {
+                    let text = "cannot read the existing entries; those of earlier boots are skipped".to_owned();
+                    self.received.error("reader_failed", text);
+                }
+                if has_succeeded || backlog_failures == MAX_BACKLOG_FAILURES {
+                    pass = Pass::Follow;
+                    state.expects_sent_entry = false;
+                    continue;
+                }
+            }
+            self.received.say(Severity::Warn, "journalctl exited; restarting it".to_owned());
+            tokio::select! {
+                () = tokio::time::sleep(BACKOFF) => {}
+                () = shutdown.wait() => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the entries of one run of journalctl. Returns whether it exited successfully.
+    async fn run_journalctl(
+        &self,
+        pass: Pass,
+        state: &mut ReadState,
+        out: &SourceOut,
+        shutdown: &mut Shutdown,
+    ) -> Result<bool, PipelineClosed> {
+        let mut child = match blocking(|| self.command(pass, state.sent.as_ref()).spawn()) {
+            Ok(child) => child,
+            Err(error) => {
+                let text = format!("cannot run {}: {error}", self.program.display());
+                self.received.error("command_failed", text);
+                return Ok(false);
+            }
+        };
+        state.is_first_entry = true;
+        let read = self.read_output(&mut child, state, out, shutdown).await;
+        let mut has_succeeded = false;
+        if read.is_ok() {
+            // journalctl closes its output before it exits, so a signal now could make it look failed.
+            has_succeeded = tokio::select! {
+                status = tokio::time::timeout(EXIT_TIMEOUT, child.wait()) => {
+                    matches!(status, Ok(Ok(status)) if status.success())
+                }
+                () = shutdown.wait() => false,
+            };
+        }
+        end(&mut child).await;
+        read.map(|()| has_succeeded)
+    }
+
+    /// Returns whether entries of other boots than the current one are wanted.
+    fn spans_boots(&self, position: Option<&Position>) -> bool {
+        position.is_some() || !self.config.current_boot_only
+    }
+
+    /// Returns whether `--merge` has no effect but to follow all boots. Without a directory it would add the journals of
+    /// other machines, and journalctl refuses it together with a boot.
+    fn can_merge(&self) -> bool {
+        let selects_boot = |argument: &String| ["-b", "--boot", "-k", "--dmesg"].iter().any(|flag| argument.starts_with(flag));
+        self.config.journal_directory.is_some() && !self.config.extra_args.iter().any(selects_boot)
+    }
+
+    fn needs_backlog_pass(&self, position: Option<&Position>) -> bool {
+        let has_backlog = position.is_some() || !self.config.since_now;
+        let follows_one_boot = FOLLOWS_ONE_BOOT.contains(&self.version) && !self.can_merge();
+        has_backlog && follows_one_boot && self.spans_boots(position)
+    }
+
+    fn boot_arguments(&self, position: Option<&Position>) -> &'static [&'static str] {
+        let is_older = self.version < *FOLLOWS_ONE_BOOT.start();
+        match (self.spans_boots(position), is_older) {
+            (false, true) => &["--boot"],
+            (false, false) | (true, true) => &[],
+            (true, false) if !FOLLOWS_ONE_BOOT.contains(&self.version) => &["--boot=all"],
+            // Before 254, `--merge` alone conflicts with the implied `--boot`.
+            (true, false) if self.can_merge() => &["--merge", "--boot=all"],
+            (true, false) => &[],
+        }
+    }
+
+    fn command(&self, pass: Pass, position: Option<&Position>) -> Command {
         let c = &self.config;
         let mut command = Command::new(&self.program);
-        // Without `--no-tail`, journalctl prints ten entries after a cursor, and the rest only when the journal changes.
-        command.args(["--follow", "--all", "--show-cursor", "--output=json", "--no-tail"]);
+        match pass {
+            Pass::Backlog => command.args(["--all", "--output=json"]),
+            // Without `--no-tail`, journalctl prints ten entries after a cursor, and the rest only when the journal changes.
+            Pass::Follow => command
+                .args(["--follow", "--all", "--show-cursor", "--output=json", "--no-tail"])
+                .args(self.boot_arguments(position)),
+        };
         if let Some(dir) = &c.journal_directory {
             command.arg(format!("--directory={}", dir.display()));
         }
         if let Some(namespace) = &c.journal_namespace {
             command.arg(format!("--namespace={namespace}"));
         }
-        if c.current_boot_only && self.version < 250 {
-            command.arg("--boot");
-        } else if !c.current_boot_only && self.version >= 258 {
-            command.arg("--boot=all");
-        }
-        command.arg(match cursor {
-            Some(cursor) => format!("--after-cursor={cursor}"),
+        command.arg(match position {
+            // In older versions, `--after-cursor` skips an entry even if the cursor's own is vacuumed or filtered out.
+            Some(position) => format!("--cursor={}", position.cursor()),
             None if c.since_now => "--since=now".to_owned(),
             None => "--since=2000-01-01".to_owned(),
         });
@@ -371,10 +371,10 @@ impl Journal {
     }
 
     /// Reads journalctl's output until it ends.
-    async fn follow(
+    async fn read_output(
         &self,
         child: &mut Child,
-        sent: &mut Option<String>,
+        state: &mut ReadState,
         out: &SourceOut,
         shutdown: &mut Shutdown,
     ) -> Result<(), PipelineClosed> {
@@ -382,7 +382,8 @@ impl Journal {
             return Ok(());
         };
         let log = self.received.clone();
-        let stderr_task = tokio::spawn(async move {
+        // It ends with journalctl, whose last message may come after the end of its output.
+        tokio::spawn(async move {
             let mut lines = BufReader::new(stderr).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 if !line.trim().is_empty() {
@@ -396,12 +397,12 @@ impl Journal {
         let mut batch: Vec<LogEvent> = Vec::new();
         let mut cursor: Option<String> = None;
         let mut linger: Option<tokio::time::Instant> = None;
-        let ended = loop {
+        loop {
             while let Some(end) = memchr(b'\n', &input) {
                 let line = input.split_to(end + 1);
-                self.take(line.get(..end).unwrap_or_default(), &mut batch, &mut cursor);
+                self.take(line.get(..end).unwrap_or_default(), state, &mut batch, &mut cursor);
                 if batch.len() >= most {
-                    self.send(&mut batch, &mut cursor, sent, out).await?;
+                    self.send(&mut batch, &mut cursor, state, out).await?;
                     linger = None;
                 }
             }
@@ -414,7 +415,7 @@ impl Journal {
             }
             if batch.is_empty() && cursor.is_some() {
                 // All entries were filtered out, but the cursor must still advance.
-                self.send(&mut batch, &mut cursor, sent, out).await?;
+                self.send(&mut batch, &mut cursor, state, out).await?;
             }
             if !batch.is_empty() && linger.is_none() {
                 linger = Some(tokio::time::Instant::now() + LINGER);
@@ -427,27 +428,22 @@ impl Journal {
             input.reserve(16 * 1024);
             tokio::select! {
                 read = stdout.read_buf(&mut input) => match read {
-                    Ok(0) => break "exited".to_owned(),
+                    Ok(0) => break,
                     Ok(n) => self.received.bytes(n),
                     Err(e) => {
                         self.received.error("reader_failed", format!("cannot read journalctl's output: {e}"));
-                        break "output is unreadable".to_owned();
+                        break;
                     }
                 },
                 () = tokio::time::sleep_until(wake) => {
                     if linger.take().is_some() {
-                        self.send(&mut batch, &mut cursor, sent, out).await?;
+                        self.send(&mut batch, &mut cursor, state, out).await?;
                     }
                 }
-                () = shutdown.wait() => break String::new(),
+                () = shutdown.wait() => break,
             }
-        };
-        self.send(&mut batch, &mut cursor, sent, out).await?;
-        stderr_task.abort();
-        if !ended.is_empty() {
-            self.received
-                .say(Severity::Warn, format!("journalctl {ended}; restarting it"));
         }
+        self.send(&mut batch, &mut cursor, state, out).await?;
         Ok(())
     }
 
@@ -455,27 +451,55 @@ impl Journal {
         &self,
         batch: &mut Vec<LogEvent>,
         cursor: &mut Option<String>,
-        sent: &mut Option<String>,
+        state: &mut ReadState,
         out: &SourceOut,
     ) -> Result<(), PipelineClosed> {
         let Some(cursor) = cursor.take() else {
             return Ok(());
         };
         let token = self.cursors.token(&self.cx.aborted, cursor.clone());
-        *sent = Some(cursor);
+        if state.sent.replace(Position::After(cursor)).is_none() {
+            // The starting point must be on disk before a blocked sink can hold up this task.
+            self.save().await;
+        }
         let mut logs = LogBatch::events(std::mem::take(batch));
         logs.finalizers = Finalizers::one(token);
         self.received.events(logs.len(), logs.size());
         out.send(Batch::Logs(logs)).await
     }
 
-    fn take(&self, line: &[u8], batch: &mut Vec<LogEvent>, cursor: &mut Option<String>) {
+    /// Examines the first entry of a run of journalctl. Returns whether it was sent before.
+    fn is_repeated(&self, cursor: &str, state: &ReadState) -> bool {
+        let Some(position) = &state.sent else {
+            self.cursors.start_at(cursor);
+            return false;
+        };
+        if position.is_entry(cursor) {
+            return matches!(position, Position::After(_));
+        }
+        let missing = position.entries_before(cursor);
+        if state.expects_sent_entry && missing != Some(0) {
+            let text = "the checkpoint's entry is no longer in the journal";
+            // The sequence numbers also count entries that would have been filtered out.
+            let is_unfiltered = self.include.is_empty() && self.exclude.is_empty() && self.config.extra_args.is_empty();
+            match missing.filter(|_| is_unfiltered) {
+                Some(count) => self.received.lost(count, format!("{text}; {count} unread entries were removed")),
+                None => self.received.error("reader_failed", format!("{text}; unread entries may have been removed")),
+            }
+        }
+        false
+    }
+
+    fn take(&self, line: &[u8], state: &mut ReadState, batch: &mut Vec<LogEvent>, cursor: &mut Option<String>) {
         if line.is_empty() {
             return;
         }
         match record(line) {
             Ok(record) => {
-                if record.cursor.is_some() {
+                if let Some(own) = &record.cursor {
+                    if std::mem::take(&mut state.is_first_entry) && self.is_repeated(own, state) {
+                        return;
+                    }
                     cursor.clone_from(&record.cursor);
                 }
                 let matches = |m: &Matches| {
