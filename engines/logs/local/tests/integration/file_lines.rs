@@ -203,7 +203,7 @@ fn a_line_of_two_gigabytes_takes_no_memory() {
     let p = Fixture::new();
     let log = p.path("a.log");
     append(&log, b"before\n");
-    // A hole costs no room on the disk; to the reader it is a line of NULs.
+    // A hole costs no room on the disk, and reads as NULs.
     let f = OpenOptions::new().write(true).open(&log).expect("the log");
     f.set_len(2 << 30).expect("a hole");
     append(&log, b"\nafter\n");

@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use crate::support::{Numbers, Running, append, message};
+use crate::support::{Numbers, Running, append, gzip, message};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -234,4 +234,37 @@ fn another_process_on_the_same_directory_is_refused() {
         .map(|_| ())
         .expect_err("refused");
     assert!(e.contains("process 1") && e.contains("data_dir"), "{e}");
+}
+
+#[test]
+fn a_rotation_and_a_new_device_number_during_a_stop_lose_nothing() {
+    let rotations: [fn(&Fixture); 3] = [
+        |p| fs::rename(p.path("a.log"), p.path("a.log.1")).expect("a rename"),
+        |p| {
+            fs::copy(p.path("a.log"), p.path("a.log.1")).expect("a copy");
+            fs::write(p.path("a.log"), "").expect("a truncation");
+        },
+        |p| {
+            append(&p.path("a.log.1.gz"), &gzip(&fs::read(p.path("a.log")).expect("the log")));
+            fs::remove_file(p.path("a.log")).expect("a removal");
+        },
+    ];
+    for rotate in rotations {
+        let (p, mut n) = (Fixture::new(), Numbers::default());
+        let log = p.path("a.log");
+        append(&log, &n.lines(100));
+        let run = p.start("a.log", json!({}));
+        run.wait_count(100);
+        let mut events = run.stop();
+        append(&log, &n.lines(10));
+        rotate(&p);
+        append(&log, &n.lines(10));
+        let mut saved: serde_json::Value = serde_json::from_slice(&fs::read(p.saved()).expect("positions")).expect("JSON");
+        saved["files"][0]["dev"] = json!(u32::MAX);
+        fs::write(p.saved(), saved.to_string()).expect("room");
+        let run = p.start("a.log", json!({"read_from": "end"}));
+        run.wait_count(20);
+        events.extend(run.stop());
+        n.check(&events);
+    }
 }

@@ -435,10 +435,49 @@ fn a_sparse_file() {
     f.write_all(n.lines(10).as_bytes()).expect("room");
     let run = p.start("a.log", json!({}));
     run.wait_count(20);
-    assert_eq!(
-        run.labelled("component_errors_total", &[("error_code", "reading_line_from_file")]),
-        1
-    );
+    assert_eq!(run.counter("component_errors_total"), 0);
+    n.check(&run.stop());
+}
+
+#[test]
+fn lines_next_to_holes_arrive_whole_without_reading_the_holes() {
+    /// Too long to be read within the test's time, and not a multiple of the block size.
+    const HOLE: i64 = (1 << 40) + 5;
+    let (p, mut n) = (Fixture::new(), Numbers::default());
+    let mut writer = File::create(p.path("a.log")).expect("the log");
+    writer.write_all(n.lines(10).as_bytes()).expect("room");
+    let run = p.start("a.log", json!({}));
+    run.wait_count(10);
+    // A writer without `O_APPEND` keeps its offset at a truncation.
+    writer.set_len(0).expect("a truncation");
+    writer.seek(std::io::SeekFrom::Current(HOLE)).expect("a hole");
+    writer.write_all(n.lines(10).trim_end().as_bytes()).expect("room");
+    writer.seek(std::io::SeekFrom::Current(HOLE)).expect("a hole");
+    writer.write_all(n.lines(10).as_bytes()).expect("room");
+    writer.set_len(3 * HOLE as u64).expect("preallocation");
+    run.wait_count(30);
+    writer.write_all(n.lines(10).as_bytes()).expect("room");
+    run.wait_count(40);
+    let mut events = run.stop();
+    writer.write_all(n.lines(10).as_bytes()).expect("room");
+    let run = p.start("a.log", json!({}));
+    run.wait_count(10);
+    events.extend(run.stop());
+    n.check(&events);
+}
+
+#[test]
+fn unread_lines_are_taken_from_a_copy_outside_the_globs() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
+    let log = p.path("a.log");
+    append(&log, &n.lines(100));
+    let run = p.start("a.log", json!({}));
+    run.wait_count(100);
+    // The copy has lines that the source had not reached.
+    fs::copy(&log, p.path("a.log.1")).expect("a copy");
+    append(&p.path("a.log.1"), &n.lines(50));
+    fs::write(&log, n.lines(10)).expect("a truncation");
+    run.wait_count(160);
     n.check(&run.stop());
 }
 

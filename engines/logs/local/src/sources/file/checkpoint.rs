@@ -51,6 +51,18 @@ pub(crate) struct Entry {
     pub(crate) tail: Mark,
 }
 
+impl Entry {
+    /// Returns whether this is the checkpoint of an inode. A device's number can change at a reboot, so it counts only
+    /// where birth times are unknown.
+    pub(crate) fn is_inode(&self, (dev, ino): (u64, u64), born: Option<i64>) -> bool {
+        self.ino == ino && self.born.zip(born).map_or(self.dev == dev, |(own, other)| own == other)
+    }
+
+    pub(crate) fn is_same_file(&self, other: &Entry) -> bool {
+        self.is_inode((other.dev, other.ino), other.born)
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct CheckpointFile {
     version: u32,
@@ -162,6 +174,8 @@ pub(crate) enum StoreError {
 #[derive(Debug, Default)]
 pub(crate) struct LoadResult {
     pub(crate) entries: Vec<Entry>,
+    /// When they were saved, in nanoseconds since 1970.
+    pub(crate) saved_at: Option<i64>,
     /// Messages about unusable checkpoint files.
     pub(crate) errors: Vec<String>,
 }
@@ -242,6 +256,7 @@ impl Store {
             match serde_json::from_slice::<CheckpointFile>(&text) {
                 Ok(saved) if saved.version == VERSION => {
                     loaded.entries = saved.files;
+                    loaded.saved_at = born(fs::metadata(&path).and_then(|meta| meta.modified()).ok());
                     return loaded;
                 }
                 Ok(saved) => loaded.errors.push(format!(

@@ -70,7 +70,7 @@ impl Server {
             for id in ids {
                 self.classify(id, true)?;
             }
-            self.find_moved()?;
+            self.find_rotated()?;
         } else {
             self.classify_all()?;
         }
@@ -190,32 +190,7 @@ impl Server {
         self.classify(id, false)
     }
 
-    /// Finds files that were rotated out of the globs while the source was stopped, to read their remainder.
-    fn find_moved(&mut self) -> Result<(), PipelineClosed> {
-        let entries: Vec<Entry> = self.saved.iter().map(|p| p.entry()).collect();
-        let mut looked: HashSet<PathBuf> = HashSet::new();
-        for entry in entries.iter().rev() {
-            if !self.plan.finder.matches(&entry.path) || !self.plan.selects(&entry.path) {
-                continue;
-            }
-            let Some(dir) = entry.path.parent().filter(|d| looked.insert(d.to_path_buf())) else {
-                continue;
-            };
-            let Ok(listing) = std::fs::read_dir(dir) else { continue };
-            for found in listing.flatten() {
-                let Ok(meta) = found.metadata() else { continue };
-                let wanted =
-                    |e: &Entry| (e.dev, e.ino) == id(&meta) && meta.len() > e.offset && e.path.parent() == Some(dir);
-                let open = self.tails.contains_key(&id(&meta)) || self.candidates.contains_key(&id(&meta));
-                if meta.is_file() && !open && entries.iter().any(wanted) && self.open(&found.path(), true) {
-                    self.classify(id(&meta), false)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn open(&mut self, path: &Path, lost: bool) -> bool {
+    pub(super) fn open(&mut self, path: &Path, lost: bool) -> bool {
         if !self.share.has_room(self.tails.len() + self.candidates.len()) && !self.close_idle_file() {
             self.crowded = true;
             if !std::mem::replace(&mut self.share.is_logged, true) {
@@ -417,7 +392,8 @@ impl Server {
             .plan
             .ignore_before
             .is_some_and(|before| c.opened.meta.modified().is_ok_and(|m| m < before));
-        let at_end = too_old || (startup && self.plan.from_end && matches!(verdict, Verdict::New));
+        let is_unknown = matches!(verdict, Verdict::New) && !self.previous_run.precedes(&c.entry);
+        let at_end = too_old || (startup && self.plan.from_end && is_unknown);
         if at_end {
             // The end of compressed content is not known without reading it, and it will not grow.
             let end = if kind == Kind::Gzip {

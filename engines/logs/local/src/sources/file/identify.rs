@@ -19,7 +19,7 @@ use super::{
 };
 
 /// The minimum checkpoint offset at which a copy is recognised by content alone.
-const MIN_COPY_OFFSET: u64 = 256;
+pub(crate) const MIN_COPY_OFFSET: u64 = 256;
 
 /// A generation of a file that was closed, deleted or truncated.
 #[derive(Debug)]
@@ -50,14 +50,6 @@ pub(crate) enum Verdict {
     Read { offset: u64, progress: Arc<Progress> },
     /// It may be a copy in progress of a file that still exists.
     Wait,
-}
-
-fn same_place(a: &Entry, b: &Entry) -> bool {
-    let same_birth = match (a.born, b.born) {
-        (Some(a), Some(b)) => a == b,
-        _ => true,
-    };
-    a.dev == b.dev && a.ino == b.ino && same_birth
 }
 
 /// Whether one head is a prefix of the other.
@@ -114,7 +106,7 @@ pub(crate) fn identify<'a>(
 ) -> io::Result<Verdict> {
     for i in (0..retired.len()).rev() {
         let Some(r) = retired.get(i) else { continue };
-        let same = r.known.progress.matches(|entry| same_place(found.entry, entry));
+        let same = r.known.progress.matches(|entry| found.entry.is_same_file(entry));
         let read = if same {
             found.read_in(&r.known)?.filter(|end| *end == r.known.sent)
         } else if copies {
@@ -134,7 +126,7 @@ pub(crate) fn identify<'a>(
             break;
         }
         for i in (0..saved.len()).rev() {
-            let is_candidate = |entry: &Entry| !own_place || same_place(found.entry, entry);
+            let is_candidate = |entry: &Entry| !own_place || found.entry.is_same_file(entry);
             let Some(entry) = saved.get(i).filter(|p| p.matches(is_candidate)).map(|p| p.entry()) else {
                 continue;
             };

@@ -16,6 +16,7 @@ mod metrics;
 mod multiline;
 mod notify;
 mod pool;
+mod rotated;
 mod server;
 mod share;
 mod split;

@@ -22,6 +22,7 @@ use super::{
     identify::RetiredFile,
     metrics::{Metrics, empty_event_size},
     notify::{FsEvent, Notify},
+    rotated::PreviousRun,
     share::DescriptorBudget,
     tail::{LineChunk, ReadContext, ReadHistory, Status, Tail},
 };
@@ -94,6 +95,7 @@ pub(crate) struct Server {
     pub(super) candidates: HashMap<Id, Candidate>,
     pub(super) retired: Vec<RetiredFile>,
     pub(super) saved: Vec<Arc<Progress>>,
+    pub(super) previous_run: PreviousRun,
     /// Skipped files and files closed to free descriptors, with their size and ctime.
     pub(super) deferred: HashMap<Id, (u64, i64, i64)>,
     pub(super) seen: HashSet<Id>,
@@ -135,6 +137,7 @@ impl Server {
             candidates: HashMap::new(),
             retired: Vec::new(),
             saved: Vec::new(),
+            previous_run: PreviousRun::default(),
             deferred: HashMap::new(),
             seen: HashSet::new(),
             failing: HashSet::new(),
@@ -178,6 +181,7 @@ impl Server {
                 .error("reading_checkpoints", "reader_failed", Path::new(""), error);
         }
         if self.plan.use_saved {
+            self.previous_run = PreviousRun::new(&loaded.entries, loaded.saved_at);
             self.saved = loaded.entries.into_iter().map(Progress::new).collect();
             for p in &self.saved {
                 self.store.add(p.clone());
@@ -395,6 +399,7 @@ impl Server {
             &path,
         );
         let (known, opened) = tail.replaced();
+        let truncated = known.sent_entry();
         self.retire(RetiredFile {
             known,
             died: Utc::now().timestamp_nanos_opt().unwrap_or(i64::MAX),
@@ -415,6 +420,7 @@ impl Server {
                 self.metrics.error("watching", "command_failed", &path, text);
             }
         }
+        self.find_copy(&truncated)?;
         self.classify_all()
     }
 

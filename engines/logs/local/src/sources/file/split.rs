@@ -39,6 +39,14 @@ impl Delimiter {
         self.bytes.len()
     }
 
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(crate) fn unit(&self) -> u64 {
+        self.unit
+    }
+
     /// Calls `found` with the index of each delimiter in `data[from..]`. `data` starts at file offset `offset`.
     pub(crate) fn each(&self, data: &[u8], from: usize, offset: u64, mut found: impl FnMut(usize) -> ControlFlow<()>) {
         let rest = data.get(from..).unwrap_or_default();

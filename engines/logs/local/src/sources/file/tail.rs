@@ -5,6 +5,7 @@
 //! only the unfinished line is copied.
 
 mod chunks;
+mod holes;
 
 use std::{
     collections::VecDeque,
@@ -321,6 +322,13 @@ impl Tail {
                 (block, n)
             }
         };
+        let hole = self.find_hole(cx, block.get(..n).unwrap_or_default(), at);
+        if let Some(index) = hole.filter(|index| *index <= prefix) {
+            cx.pool.give(block);
+            return self.skip_hole(cx, at + index as u64, out);
+        }
+        // The text before a hole comes first.
+        let n = hole.unwrap_or(n);
         if n == prefix {
             cx.pool.give(block);
             return Ok(Status::End);
@@ -342,7 +350,8 @@ impl Tail {
             }
             None => self.share(cx, block, n, at, lines, out),
         }
-        Ok(if n < prefix + want && !stopped {
+        let is_cut_short = stopped || hole.is_some();
+        Ok(if n < prefix + want && !is_cut_short {
             Status::End
         } else {
             Status::More
