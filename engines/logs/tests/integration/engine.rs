@@ -142,3 +142,28 @@ async fn an_invalid_config_is_reported_and_runs_once_fixed() {
     assert_eq!(handle.snapshot().pipeline.components.len(), 3);
     handle.shutdown(Duration::from_secs(20)).await;
 }
+
+#[test]
+fn a_file_that_blocks_a_build_leaves_the_worker_free() {
+    use std::os::unix::fs::OpenOptionsExt;
+    const O_NONBLOCK: i32 = 0o4000;
+
+    let dir = tempfile::tempdir().unwrap();
+    let pipe = dir.path().join("ca.pem");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let sink = r#"  web: {type: http, inputs: [in], uri: "https://127.0.0.1:1", encoding: {codec: text}, tls: {ca_file: "@/ca.pem"}}"#;
+    write(dir.path(), &format!("{CONFIG}{sink}\n"));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let supervisor = runtime.block_on(async { supervisor() });
+    let _engine = runtime.block_on(async { start(&supervisor, dir.path()) });
+    let (opened, was_opened) = std::sync::mpsc::channel();
+    runtime.spawn(async move {
+        // This succeeds only while the build waits in its own `open`.
+        let open = || std::fs::File::options().write(true).custom_flags(O_NONBLOCK).open(&pipe);
+        until("the build", || open().is_ok()).await;
+        opened.send(()).unwrap();
+    });
+    let result = was_opened.recv_timeout(Duration::from_secs(60));
+    runtime.shutdown_background();
+    assert_eq!(result, Ok(()));
+}

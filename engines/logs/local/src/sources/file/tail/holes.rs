@@ -29,6 +29,11 @@ impl Tail {
         let Some(text) = next_text(&self.file, offset)? else {
             return Ok(Status::End);
         };
+        // Aligning `offset` may have taken one NUL from the run.
+        if text - offset < MIN_HOLE_BYTES as u64 - 1 {
+            // The writer has filled it meanwhile.
+            return Ok(Status::More);
+        }
         let start = text - text % cx.delimiter.unit();
         let before = usize::try_from(start).unwrap_or(usize::MAX).min(TAIL);
         let mut bytes = vec![0; before + cx.delimiter.len()];
