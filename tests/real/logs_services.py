@@ -181,6 +181,12 @@ def opensearch(bench):
     letters.write_text(letters.read_text().replace("oops", "77"))
     subprocess.run([QD, "logs", "replay", "-c", "logs.json", "--sink", "out"], check=True)
     expect("it arrives after it is corrected and replayed", count, COUNT)
+    write_lines("twice.log", ["a", "b", "a"])
+    sink = {"type": "elasticsearch", "endpoints": [url], "id_key": "message", "bulk": {"index": "logs", "action": "create"},
+            "query": {"filter_path": "items.*.error"}}
+    bench.pipeline("twice", file_source("twice.log"), sink)
+    assert until(lambda: "1 events are duplicates" in Path("twice.err").read_text())
+    expect("a repeated create is not a dead letter", lambda: (count(), dead_letters("twice")), (COUNT + 2, []))
 
 
 def s3(bench):

@@ -181,6 +181,7 @@ SUITES = [
         Suite("prometheus", f"{REAL}/prometheus.py", programs=("prometheus",)),
         Suite("kafka", f"{REAL}/logs_kafka.py", programs=("kcat",)),
         Suite("journald", f"{REAL}/logs_services.py journald", programs=("journalctl", "/lib/systemd/systemd-journal-remote")),
+        Suite("log-delivery", f"{REAL}/logs_delivery.py", programs=("journalctl", "/lib/systemd/systemd-journal-remote", "tmux")),
         Suite("postgres", f"{REAL}/logs_services.py postgres", programs=("pg_ctlcluster", "openssl")),
         Suite("docker", None, f"{REAL}/logs_services.py docker", ("dockerd", "docker", "busybox"), needs_root=True),
         Suite("clickhouse", None, f"{REAL}/logs_services.py clickhouse", ("clickhouse-server",)),

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use qd_logs_model::{BoxFuture, Context, DeadLetters, Delivery, Finalizers, InternalLog, Telemetry, Token, telemetry::DUPLICATE_EVENTS};
+use qd_logs_model::{
+    BoxFuture, Context, DeadLetters, Delivery, Finalizers, InternalLog, Telemetry, Token, telemetry::DUPLICATE_EVENTS,
+};
 
 use crate::{Plan, SinkPlan};
 

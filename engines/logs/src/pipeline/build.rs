@@ -126,11 +126,9 @@ impl Core {
             .component(&sink.common.id, "sink", &sink.common.kind);
         let log = self.options.log.component(&sink.common.id);
         let open = || buffer::open(&plan.globals.data_dir, &sink.common.id, &sink.buffer, &telemetry, &log);
-        blocking(open).map_err(|error| {
-            Error::Buffer {
-                component: sink.common.id.to_string(),
-                error,
-            }
+        blocking(open).map_err(|error| Error::Buffer {
+            component: sink.common.id.to_string(),
+            error,
         })
     }
 

@@ -150,16 +150,31 @@ fn a_file_that_blocks_a_build_leaves_the_worker_free() {
 
     let dir = tempfile::tempdir().unwrap();
     let pipe = dir.path().join("ca.pem");
-    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    assert!(
+        std::process::Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
     let sink = r#"  web: {type: http, inputs: [in], uri: "https://127.0.0.1:1", encoding: {codec: text}, tls: {ca_file: "@/ca.pem"}}"#;
     write(dir.path(), &format!("{CONFIG}{sink}\n"));
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
     let supervisor = runtime.block_on(async { supervisor() });
     let _engine = runtime.block_on(async { start(&supervisor, dir.path()) });
     let (opened, was_opened) = std::sync::mpsc::channel();
     runtime.spawn(async move {
         // This succeeds only while the build waits in its own `open`.
-        let open = || std::fs::File::options().write(true).custom_flags(O_NONBLOCK).open(&pipe);
+        let open = || {
+            std::fs::File::options()
+                .write(true)
+                .custom_flags(O_NONBLOCK)
+                .open(&pipe)
+        };
         until("the build", || open().is_ok()).await;
         opened.send(()).unwrap();
     });

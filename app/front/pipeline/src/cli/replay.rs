@@ -44,7 +44,9 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
             0 => String::new(),
             count => format!(", {}", qd_kit::format::plural(count, "duplicate")),
         };
-        print_data(&format!("{id}: {delivered} delivered, {rejected} rejected{duplicates}\n"));
+        print_data(&format!(
+            "{id}: {delivered} delivered, {rejected} rejected{duplicates}\n"
+        ));
         remaining += rejected;
     }
     if remaining > 0 {

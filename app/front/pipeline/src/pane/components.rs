@@ -151,7 +151,10 @@ pub(super) fn detail(id: &str, pipeline: &Snapshot, duplicates: &DuplicateCounts
         ("out", Some(sent)),
         ("errors", Some(component.errors.to_string())),
         ("lost", Some(format!("{} due to errors", component.lost))),
-        ("duplicates", duplicates.map(|count| format!("{count} that the receiver already had"))),
+        (
+            "duplicates",
+            duplicates.map(|count| format!("{count} that the receiver already had")),
+        ),
         ("filtered", Some(format!("{} intentionally", component.discarded))),
         ("busy", percent.map(|percent| format!("{percent:.1}% of the time"))),
         ("buffer", buffer),

@@ -285,7 +285,9 @@ impl Sqlite {
             return Ok(());
         }
         // A renamed database leaves its WAL behind, and SQLite does not checkpoint it on closing.
-        let _best_effort = self.connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+        let _best_effort = self
+            .connection
+            .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
         // The old connection must be closed first, since both would use the same WAL.
         self.connection = Connection::open_in_memory()?;
         self.file_id = None;

@@ -245,7 +245,10 @@ fn a_rotation_and_a_new_device_number_during_a_stop_lose_nothing() {
             fs::write(p.path("a.log"), "").expect("a truncation");
         },
         |p| {
-            append(&p.path("a.log.1.gz"), &gzip(&fs::read(p.path("a.log")).expect("the log")));
+            append(
+                &p.path("a.log.1.gz"),
+                &gzip(&fs::read(p.path("a.log")).expect("the log")),
+            );
             fs::remove_file(p.path("a.log")).expect("a removal");
         },
     ];
@@ -259,7 +262,8 @@ fn a_rotation_and_a_new_device_number_during_a_stop_lose_nothing() {
         append(&log, &n.lines(10));
         rotate(&p);
         append(&log, &n.lines(10));
-        let mut saved: serde_json::Value = serde_json::from_slice(&fs::read(p.saved()).expect("positions")).expect("JSON");
+        let mut saved: serde_json::Value =
+            serde_json::from_slice(&fs::read(p.saved()).expect("positions")).expect("JSON");
         saved["files"][0]["dev"] = json!(u32::MAX);
         fs::write(p.saved(), saved.to_string()).expect("room");
         let run = p.start("a.log", json!({"read_from": "end"}));

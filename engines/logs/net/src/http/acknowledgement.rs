@@ -125,7 +125,9 @@ fn otlp_protobuf(response: &HttpResponse) -> Option<Verdict> {
         return None;
     }
     // The responses of all signals have the same fields.
-    let partial = ExportLogsServiceResponse::decode(&*response.body).ok()?.partial_success?;
+    let partial = ExportLogsServiceResponse::decode(&*response.body)
+        .ok()?
+        .partial_success?;
     let count = u64::try_from(partial.rejected_log_records).unwrap_or_default();
     Some(accepted_except(count, &partial.error_message))
 }
@@ -203,7 +205,10 @@ mod tests {
             (Axiom, r#"{"ingested":1,"failed":2,"failures":[{"error":"old"}]}"#),
         ] {
             let why = "old".to_owned();
-            assert_eq!(kind.verdict(&response(200, body)), Some(Verdict::Dropped { count: 2, why }));
+            assert_eq!(
+                kind.verdict(&response(200, body)),
+                Some(Verdict::Dropped { count: 2, why })
+            );
         }
         assert_eq!(Otlp.verdict(&response(200, "\x0a\x00")), Some(Verdict::Delivered));
     }

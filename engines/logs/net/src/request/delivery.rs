@@ -392,7 +392,12 @@ impl<S: Service> Sender<S> {
                 }
                 Verdict::BadDestination(reason) => (reason, None, false),
                 Verdict::Retry { why, after, overloaded } => (why, after, overloaded),
-                Verdict::Partial { again, refused, duplicates, why } => {
+                Verdict::Partial {
+                    again,
+                    refused,
+                    duplicates,
+                    why,
+                } => {
                     let (count, bytes) = (group.entries.len(), group.bytes);
                     let taken = count.saturating_sub(again.len() + refused.len() + duplicates);
                     let share = |n: usize| bytes * n / count.max(1);

@@ -353,12 +353,13 @@ fn exception_code(answer: &HttpResponse) -> Option<u32> {
     let in_body = || {
         let start = memchr::memmem::find(&answer.body, b"Code: ")?;
         let is_exception = start == 0 || memchr::memmem::find(&answer.body, b"DB::").is_some();
-        answer.body.get(start..).filter(|_| is_exception)?.strip_prefix(b"Code: ")
+        answer
+            .body
+            .get(start..)
+            .filter(|_| is_exception)?
+            .strip_prefix(b"Code: ")
     };
-    let digits = in_header
-        .or_else(in_body)?
-        .split(|c| !c.is_ascii_digit())
-        .next()?;
+    let digits = in_header.or_else(in_body)?.split(|c| !c.is_ascii_digit()).next()?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 

@@ -118,7 +118,11 @@ async fn a_success_that_is_not_an_acknowledgement_is_retried() {
         ("loki", 200, r#"{"login":"/sso"}"#),
         ("elasticsearch", 200, ""),
         ("elasticsearch", 302, sign_in),
-        ("clickhouse", 200, "__exception__\r\nCode: 241. DB::Exception: Memory limit exceeded"),
+        (
+            "clickhouse",
+            200,
+            "__exception__\r\nCode: 241. DB::Exception: Memory limit exceeded",
+        ),
         ("aws_s3", 200, "<Error><Code>InternalError</Code></Error>"),
     ]);
     let check = |(kind, status, body)| async move {
@@ -135,12 +139,18 @@ async fn a_success_that_is_not_an_acknowledgement_is_retried() {
 async fn a_success_without_a_grpc_status_is_not_a_delivery() {
     let (at, _) = receiver(|_| Some((202, ""))).await;
     let config = json!({"address": format!("http://{at}"), "request": {"retry_attempts": 0}});
-    assert_eq!(run_sink("vector", config, many(1)).await.deliveries, [Delivery::Errored]);
+    assert_eq!(
+        run_sink("vector", config, many(1)).await.deliveries,
+        [Delivery::Errored]
+    );
 }
 
 #[tokio::test]
 async fn http_accepts_the_web_pages_of_its_receiver() {
-    for (page, accept) in [("<html>Thank you</html>", "*/*"), ("<html><title>Login audit</title>", "text/html")] {
+    for (page, accept) in [
+        ("<html>Thank you</html>", "*/*"),
+        ("<html><title>Login audit</title>", "text/html"),
+    ] {
         let (at, _) = receiver(move |_| Some((200, page))).await;
         let mut config = config("http", at);
         config["request"] = json!({"retry_attempts": 0, "headers": {"Accept": accept}});
@@ -151,7 +161,13 @@ async fn http_accepts_the_web_pages_of_its_receiver() {
 #[tokio::test]
 async fn a_data_error_after_clickhouse_sent_200_is_a_dead_letter() {
     let (at, _) = receiver(|_| Some((200, r#"{"exception": "Code: 27. DB::Exception: Cannot parse input"}"#))).await;
-    assert_eq!(run_sink("clickhouse", config("clickhouse", at), many(2)).await.letters().len(), 2);
+    assert_eq!(
+        run_sink("clickhouse", config("clickhouse", at), many(2))
+            .await
+            .letters()
+            .len(),
+        2
+    );
 }
 
 #[tokio::test]

@@ -18,7 +18,10 @@ use qd_os::clock::{ClockHistory, ClockReading};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Truncate, out::{Backlog, OutFile}};
+use super::{
+    Truncate,
+    out::{Backlog, OutFile},
+};
 use crate::sinks::report::Reporter;
 
 /// A file's buffer is flushed at this size.
@@ -406,7 +409,10 @@ impl Writer {
 
     /// Moves the unwritten events of a file that was rotated away to the file that now has its path.
     fn reopen_if_replaced(&mut self, rendered: &str) {
-        let replaced = self.files.get_mut(rendered).filter(|file| !file.is_clean() && file.is_replaced());
+        let replaced = self
+            .files
+            .get_mut(rendered)
+            .filter(|file| !file.is_clean() && file.is_replaced());
         let Some(backlog) = replaced.map(OutFile::take_backlog) else {
             return;
         };

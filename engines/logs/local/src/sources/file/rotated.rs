@@ -32,14 +32,20 @@ pub(crate) struct PreviousRun {
 impl PreviousRun {
     pub(crate) fn new(entries: &[Entry], saved_at: Option<i64>) -> Self {
         Self {
-            latest: entries.iter().map(|entry| (entry.path.clone(), entry.clone())).collect(),
+            latest: entries
+                .iter()
+                .map(|entry| (entry.path.clone(), entry.clone()))
+                .collect(),
             saved_at,
         }
     }
 
     /// Returns whether a file without a checkpoint has replaced a known one, or was created, since that run.
     pub(crate) fn precedes(&self, file: &Entry) -> bool {
-        let is_younger = file.born.zip(self.saved_at).is_some_and(|(born, saved_at)| born > saved_at);
+        let is_younger = file
+            .born
+            .zip(self.saved_at)
+            .is_some_and(|(born, saved_at)| born > saved_at);
         is_younger || self.latest.contains_key(&file.path)
     }
 }
@@ -105,7 +111,11 @@ impl Server {
                     let is_same = entry.is_inode(id, born(meta.created().ok()));
                     is_same && meta.len() > entry.offset && entry.path.parent() == path.parent()
                 };
-                if meta.is_file() && !self.is_open(id) && entries.iter().any(is_moved) && self.open(&sibling.path(), true) {
+                if meta.is_file()
+                    && !self.is_open(id)
+                    && entries.iter().any(is_moved)
+                    && self.open(&sibling.path(), true)
+                {
                     self.classify(id, false)?;
                 }
             }
@@ -124,7 +134,10 @@ impl Server {
             .filter_map(|sibling| Some((sibling.path(), sibling.metadata().ok()?)))
             .collect();
         rotated.sort_by_key(|(_, meta)| Reverse((meta.mtime(), meta.mtime_nsec())));
-        let Some((path, meta)) = rotated.iter().find(|(path, _)| is_copy(path, original).unwrap_or(false)) else {
+        let Some((path, meta)) = rotated
+            .iter()
+            .find(|(path, _)| is_copy(path, original).unwrap_or(false))
+        else {
             return Ok(());
         };
         let id = (meta.dev(), meta.ino());

@@ -61,7 +61,9 @@ impl Position {
         }
         let (own_sequence, own_number) = sequence_number(self.cursor())?;
         let (_, number) = sequence_number(cursor).filter(|(sequence, _)| *sequence == own_sequence)?;
-        number.checked_sub(own_number)?.checked_sub(u64::from(matches!(self, Position::After(_))))
+        number
+            .checked_sub(own_number)?
+            .checked_sub(u64::from(matches!(self, Position::After(_))))
     }
 }
 
@@ -113,7 +115,10 @@ impl Cursors {
 
     /// Records the first entry that is read without a checkpoint, so that a reboot before any delivery skips nothing.
     pub(super) fn start_at(&self, cursor: &str) {
-        self.state.lock().current.get_or_insert_with(|| Position::At(cursor.to_owned()));
+        self.state
+            .lock()
+            .current
+            .get_or_insert_with(|| Position::At(cursor.to_owned()));
     }
 
     /// Marks the source as stopped, so that the last token saves.

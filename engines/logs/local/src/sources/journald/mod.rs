@@ -19,9 +19,8 @@ use memchr::memchr;
 use qd_core::Severity;
 use qd_logs_config::common::Acknowledgements;
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, Finalizers, LogBatch, LogEvent,
-    LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Value,
-    batch::MAX_BATCH_EVENTS, blocking,
+    Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, Finalizers, LogBatch, LogEvent, LogSchema,
+    OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Value, batch::MAX_BATCH_EVENTS, blocking,
 };
 use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
@@ -241,7 +240,11 @@ impl Journal {
         };
         let mut backlog_failures = 0;
         // A local journal gets no new boot while this process runs, so its backlog is read once.
-        let mut pass = if self.needs_backlog_pass(state.sent.as_ref()) { Pass::Backlog } else { Pass::Follow };
+        let mut pass = if self.needs_backlog_pass(state.sent.as_ref()) {
+            Pass::Backlog
+        } else {
+            Pass::Follow
+        };
         while !shutdown.is_set() {
             let has_succeeded = self.run_journalctl(pass, &mut state, out, shutdown).await?;
             if shutdown.is_set() {
@@ -259,7 +262,8 @@ impl Journal {
                     continue;
                 }
             }
-            self.received.say(Severity::Warn, "journalctl exited; restarting it".to_owned());
+            self.received
+                .say(Severity::Warn, "journalctl exited; restarting it".to_owned());
             tokio::select! {
                 () = tokio::time::sleep(BACKOFF) => {}
                 () = shutdown.wait() => {}
@@ -308,7 +312,11 @@ impl Journal {
     /// Returns whether `--merge` has no effect but to follow all boots. Without a directory it would add the journals of
     /// other machines, and journalctl refuses it together with a boot.
     fn can_merge(&self) -> bool {
-        let selects_boot = |argument: &String| ["-b", "--boot", "-k", "--dmesg"].iter().any(|flag| argument.starts_with(flag));
+        let selects_boot = |argument: &String| {
+            ["-b", "--boot", "-k", "--dmesg"]
+                .iter()
+                .any(|flag| argument.starts_with(flag))
+        };
         self.config.journal_directory.is_some() && !self.config.extra_args.iter().any(selects_boot)
     }
 
@@ -483,8 +491,12 @@ impl Journal {
             // The sequence numbers also count entries that would have been filtered out.
             let is_unfiltered = self.include.is_empty() && self.exclude.is_empty() && self.config.extra_args.is_empty();
             match missing.filter(|_| is_unfiltered) {
-                Some(count) => self.received.lost(count, format!("{text}; {count} unread entries were removed")),
-                None => self.received.error("reader_failed", format!("{text}; unread entries may have been removed")),
+                Some(count) => self
+                    .received
+                    .lost(count, format!("{text}; {count} unread entries were removed")),
+                None => self
+                    .received
+                    .error("reader_failed", format!("{text}; unread entries may have been removed")),
             }
         }
         false

@@ -164,7 +164,9 @@ async fn a_rotated_database_keeps_its_rows_and_is_created_again() {
     let (path, rotated) = (dir.path().join("logs.db"), dir.path().join("old.db"));
     let rows = |path: &std::path::Path| -> i64 {
         let database = rusqlite::Connection::open(path).unwrap();
-        database.query_row("SELECT count(*) FROM logs", [], |row| row.get(0)).unwrap()
+        database
+            .query_row("SELECT count(*) FROM logs", [], |row| row.get(0))
+            .unwrap()
     };
     let events = |count| batch(vec![json!({"message": "m"}); count]);
     let sink = start("sqlite", json!({"path": path})).await;

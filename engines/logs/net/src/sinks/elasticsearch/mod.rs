@@ -503,7 +503,10 @@ impl Service for ElasticsearchService {
             headers,
             body: compressed(self.compression, plain)?,
         };
-        Ok(BulkRequest { prepared, documents: entries.len() })
+        Ok(BulkRequest {
+            prepared,
+            documents: entries.len(),
+        })
     }
 
     fn save(&self, (): &(), entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {

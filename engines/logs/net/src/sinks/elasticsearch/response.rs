@@ -76,8 +76,14 @@ pub(super) fn verdict(answer: Result<HttpResponse, String>, documents: usize, re
     }
     let (errors, items) = match serde_json::from_slice(&answer.body) {
         // Quickwit lists no items, and OpenObserve can be set to list only failures.
-        Ok(Bulk { errors: Some(false), items }) if items.as_ref().is_none_or(Vec::is_empty) => return Verdict::Delivered,
-        Ok(Bulk { errors, items: Some(items) }) => (errors, items),
+        Ok(Bulk {
+            errors: Some(false),
+            items,
+        }) if items.as_ref().is_none_or(Vec::is_empty) => return Verdict::Delivered,
+        Ok(Bulk {
+            errors,
+            items: Some(items),
+        }) => (errors, items),
         _ => return Verdict::unreachable(answer.unacknowledged()),
     };
     let (mut again, mut refused) = (Vec::new(), Vec::new());
@@ -177,7 +183,10 @@ mod tests {
             r#"{"errors":false,"items":[{"index":{"status":201}}]}"#,
             r#"{"errors":true,"items":[{"index":{"status":429}}]}"#,
         ] {
-            assert!(matches!(verdict(answer(body), 2, true), Verdict::Retry { .. }), "{body}");
+            assert!(
+                matches!(verdict(answer(body), 2, true), Verdict::Retry { .. }),
+                "{body}"
+            );
         }
         let only_failures = r#"{"errors":true,"items":[{"index":{"status":422,"error":"too old"}}]}"#;
         assert!(matches!(verdict(answer(only_failures), 2, true), Verdict::Refused(_)));

@@ -41,7 +41,11 @@ impl RepeatTracker {
         // Lines that differ only in invalid UTF-8 are sent as the same text.
         let line = self.hasher.hash_one((stream, String::from_utf8_lossy(&entry.line)));
         let original = self.hasher.hash_one((stream, entry.time));
-        let shifted = self.current.shifted.get(&original).or_else(|| self.previous.shifted.get(&original));
+        let shifted = self
+            .current
+            .shifted
+            .get(&original)
+            .or_else(|| self.previous.shifted.get(&original));
         let mut time = shifted.copied().unwrap_or(entry.time);
         loop {
             let hash = self.hasher.hash_one((line, time));

@@ -24,7 +24,8 @@ impl Tail {
 
     /// Moves past the hole that starts at `offset`, within or right after the unfinished line. That line ends there.
     pub(super) fn skip_hole(&mut self, cx: &ReadContext, offset: u64, out: &mut Vec<LineChunk>) -> io::Result<Status> {
-        self.partial.truncate(usize::try_from(offset - self.begin).unwrap_or(usize::MAX));
+        self.partial
+            .truncate(usize::try_from(offset - self.begin).unwrap_or(usize::MAX));
         // The writer of a preallocated file will overwrite the NULs at its end.
         let Some(text) = next_text(&self.file, offset)? else {
             return Ok(Status::End);
