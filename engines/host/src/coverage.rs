@@ -56,6 +56,8 @@ pub(crate) fn sampler_coverage(sampler: &Sampler, sample: &Sample) -> Vec<Covera
             ["processes", "logs"].map(|area| Coverage::hidden(area, reason.clone()).with_remedy(remedy.clone())),
         );
     }
+    let omitted = |omission: &str| Coverage::hidden("resources", omission.to_owned());
+    all.extend(sampler.omissions().map(omitted));
     if sample.units.iter().any(|unit| unit.active_state.is_some()) {
         all.push(Coverage::complete("units"));
     } else if !sample.units.is_empty() && Path::new("/run/systemd/system").exists() {

@@ -130,35 +130,79 @@ impl Investigation {
         self.results()
     }
 
-    /// Runs a check on a thread of its own. The thread is never joined, since a read may be stuck in the kernel.
+    /// Runs a check on a thread of its own. The thread is never joined, since a read may be stuck in the kernel. If the
+    /// system refuses it, [`Task::wait`] runs the check.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         subject: impl Into<String>,
         check: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Task<T> {
+        let mut task = self.defer(subject, check);
+        let job = task.job.clone();
+        let thread = std::thread::Builder::new().name("qd-why".into());
+        task.has_thread = thread.spawn(move || job.run()).is_ok();
+        task
+    }
+
+    /// Returns a task that runs when it is waited for.
+    fn defer<T: Send + 'static>(
+        &self,
+        subject: impl Into<String>,
+        check: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Task<T> {
         let ((sender, result), investigation) = (mpsc::channel(), self.clone());
-        // A thread that cannot start gives no result, which `Task::wait` reports.
-        let _detached = std::thread::Builder::new().name("qd-why".into()).spawn(move || {
-            let _abandoned = sender.send(check(&investigation));
-        });
+        let job = move || drop(sender.send(check(&investigation)));
         Task {
             subject: subject.into(),
             investigation: self.clone(),
             result,
+            job: SharedJob(Arc::new(Mutex::new(Some(Box::new(job))))),
+            has_thread: false,
         }
     }
 }
 
-/// A running check.
+type Job = Box<dyn FnOnce() + Send>;
+
+/// A job that runs once. It is shared, because a thread that is refused drops its closure.
+#[derive(Clone)]
+struct SharedJob(Arc<Mutex<Option<Job>>>);
+
+impl SharedJob {
+    fn run(&self) {
+        let job = self.0.lock().take();
+        if let Some(job) = job {
+            job();
+        }
+    }
+}
+
+/// A check that runs, or waits for [`Task::wait`] to run it.
 pub(crate) struct Task<T> {
     subject: String,
     investigation: Investigation,
     result: mpsc::Receiver<T>,
+    job: SharedJob,
+    has_thread: bool,
 }
 
 impl<T> Task<T> {
+    /// Runs the check on this thread, unless it has one of its own. Nothing can then interrupt it.
+    pub(crate) fn run_if_deferred(&self) {
+        if !self.has_thread {
+            self.job.run();
+        }
+    }
+
     /// Returns the result, or reports a gap at the deadline.
     pub(crate) fn wait(self, deadline: Instant) -> Option<T> {
+        if !self.has_thread {
+            let reason = text!("Checks ran one after another, because no more threads can be started");
+            self.investigation.gap(Coverage::partial("checks", reason));
+        }
+        if Instant::now() < deadline {
+            self.run_if_deferred();
+        }
         let result = self
             .result
             .recv_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -176,4 +220,24 @@ pub(crate) fn redacted(text: &str) -> String {
 
 pub(crate) fn now() -> Timestamp {
     RealClock::new().now().wall
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use qd_diagnosis::Visibility;
+
+    use super::*;
+
+    #[test]
+    fn a_check_without_a_thread_runs_when_awaited_or_becomes_a_gap() {
+        let investigation = Investigation::default();
+        let visibilities = || Vec::from_iter(investigation.results().gaps.iter().map(|gap| gap.visibility));
+        let in_time = Instant::now() + Duration::from_secs(600);
+        assert_eq!(investigation.defer("one", |_| 1).wait(in_time), Some(1));
+        assert_eq!(visibilities(), [Visibility::Partial]);
+        assert_eq!(investigation.defer("two", |_| 2).wait(Instant::now()), None);
+        assert_eq!(visibilities(), [Visibility::Partial, Visibility::Hidden]);
+    }
 }

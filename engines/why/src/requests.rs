@@ -77,6 +77,8 @@ impl Requests {
     }
 
     pub(crate) fn finish(self) -> Vec<Response> {
+        // A task without a thread runs below, and must not wait for an observation that was never sent.
+        drop(self.observation);
         self.task
             .wait(Instant::now() + REQUEST_TIMEOUT + SLOW)
             .unwrap_or_default()

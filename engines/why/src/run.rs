@@ -40,6 +40,7 @@ pub fn investigate(question: &Question, progress: &mut dyn FnMut(&Check) -> bool
         let _abandoned = sender.send(None);
         answer
     });
+    task.run_if_deferred();
     let deadline = Instant::now() + TIMEOUT;
     while let Ok(Some(check)) = checks.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         if !progress(&check) {

@@ -35,28 +35,48 @@ struct Shared {
 }
 
 /// The sampling thread, which ends with this value.
-pub(crate) struct Watch(Arc<Shared>);
+pub(crate) struct Watch {
+    shared: Arc<Shared>,
+    /// If the system has refused the thread, samples are taken when they are awaited.
+    inline: Option<Mutex<Observer>>,
+}
 
 impl Watch {
     /// Starts sampling, and waits for the first result of each collector.
     pub(crate) fn start() -> Self {
         let shared = Arc::<Shared>::default();
         let weak = Arc::downgrade(&shared);
-        // Without the thread, the scene has no coverage and the verdict is "cannot tell".
-        let _detached = std::thread::Builder::new()
-            .name("qd-why".into())
-            .spawn(move || sample(&weak));
-        (shared.changed).wait_while_for(&mut shared.state.lock(), |it| !it.is_loaded, LOADING_TIMEOUT);
-        Self(shared)
+        let thread = std::thread::Builder::new().name("qd-why".into());
+        if thread.spawn(move || sample(&weak)).is_ok() {
+            (shared.changed).wait_while_for(&mut shared.state.lock(), |it| !it.is_loaded, LOADING_TIMEOUT);
+            return Self { shared, inline: None };
+        }
+        let inline = Some(Mutex::new(Observer::new()));
+        let watch = Self { shared, inline };
+        while !watch.is_loaded() {
+            watch.next();
+        }
+        watch
+    }
+
+    fn is_loaded(&self) -> bool {
+        self.shared.state.lock().is_loaded
     }
 
     pub(crate) fn latest(&self) -> Arc<Scene> {
-        Arc::clone(&self.0.state.lock().scene)
+        Arc::clone(&self.shared.state.lock().scene)
     }
 
     /// Waits for the next sample.
     pub(crate) fn next(&self) -> Arc<Scene> {
-        self.0.changed.wait_for(&mut self.0.state.lock(), SAMPLE_TIMEOUT);
+        match &self.inline {
+            Some(observer) => {
+                let mut observer = observer.lock();
+                observer.sleep();
+                observer.observe(&self.shared);
+            }
+            None => _ = self.shared.changed.wait_for(&mut self.shared.state.lock(), SAMPLE_TIMEOUT),
+        }
         self.latest()
     }
 
@@ -80,11 +100,52 @@ fn infer_owners(sample: &mut Sample) {
 }
 
 fn sample(shared: &Weak<Shared>) {
-    let (mut inspector, mut detector) = (Inspector::default(), Detector::default());
-    inspector.diagnose(Tracing::Always);
-    inspector.list_all_sockets();
-    let (mut names, mut first, began) = (ContainerNames::default(), None, Instant::now());
+    let mut observer = Observer::new();
     while let Some(shared) = shared.upgrade() {
+        observer.observe(&shared);
+        drop(shared);
+        observer.sleep();
+    }
+}
+
+/// The state of passive diagnosis between samples.
+struct Observer {
+    inspector: Inspector,
+    detector: Detector,
+    names: ContainerNames,
+    first: Option<Arc<Sample>>,
+    began: Instant,
+    /// When the next sample is due.
+    due: Instant,
+}
+
+impl Observer {
+    fn new() -> Self {
+        let mut inspector = Inspector::default();
+        inspector.diagnose(Tracing::Always);
+        inspector.list_all_sockets();
+        Self {
+            inspector,
+            detector: Detector::default(),
+            names: ContainerNames::default(),
+            first: None,
+            began: Instant::now(),
+            due: Instant::now(),
+        }
+    }
+
+    fn sleep(&self) {
+        std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
+    }
+
+    /// Takes a sample, and publishes its scene.
+    fn observe(&mut self, shared: &Shared) {
+        let Self {
+            inspector,
+            detector,
+            names,
+            ..
+        } = self;
         let started = Instant::now();
         let (sample, evidence) = inspector.inspect();
         let mut sample = Arc::new(sample);
@@ -96,12 +157,12 @@ fn sample(shared: &Weak<Shared>) {
         }
         let is_loading =
             inspector.is_loading_evidence() || inspector.is_loading_changes() || evidence.is_loading_containers;
-        let is_loaded = !is_loading || began.elapsed() > LOADING_TIMEOUT;
+        let is_loaded = !is_loading || self.began.elapsed() > LOADING_TIMEOUT;
         let ids = sample.processes.iter().filter_map(|it| it.info.container_id());
         let running = ids.filter_map(|id| Some((id.to_owned(), names.get(id)?)));
         let listed = evidence.containers.iter().map(|it| (it.id.clone(), it.name.clone()));
         let scene = Arc::new(Scene {
-            first: Arc::clone(first.get_or_insert_with(|| Arc::clone(&sample))),
+            first: Arc::clone(self.first.get_or_insert_with(|| Arc::clone(&sample))),
             container_names: running.chain(listed).collect(),
             window: Arc::clone(detector.window()),
             report: Arc::clone(detector.report()),
@@ -110,8 +171,6 @@ fn sample(shared: &Weak<Shared>) {
         });
         *shared.state.lock() = State { scene, is_loaded };
         shared.changed.notify_all();
-        drop(shared);
-        let interval = if is_loaded { SAMPLE_INTERVAL } else { LOADING_INTERVAL };
-        std::thread::sleep(interval.saturating_sub(started.elapsed()));
+        self.due = started + if is_loaded { SAMPLE_INTERVAL } else { LOADING_INTERVAL };
     }
 }

@@ -44,16 +44,21 @@ pub enum ExitMethod {
 enum ExitSource {
     Thread(ExitMethod, ExitWatcher),
     Samples,
+    /// As `Samples`, because the system has refused the thread of a better method.
+    WithoutThread,
 }
 
 impl ExitSource {
     fn start(best: ExitMethod) -> Self {
         let connector = || (best <= ExitMethod::Connector).then(connector::start)?.ok();
-        let pidfd = || (best <= ExitMethod::Pidfd).then(pidfd::start)?.ok();
-        connector()
-            .map(|watcher| Self::Thread(ExitMethod::Connector, watcher))
-            .or_else(|| Some(Self::Thread(ExitMethod::Pidfd, pidfd()?)))
-            .unwrap_or(Self::Samples)
+        if let Some(watcher) = connector() {
+            return Self::Thread(ExitMethod::Connector, watcher);
+        }
+        match (best <= ExitMethod::Pidfd).then(pidfd::start) {
+            Some(Ok(watcher)) => Self::Thread(ExitMethod::Pidfd, watcher),
+            Some(Err(error)) if error.kind() == std::io::ErrorKind::WouldBlock => Self::WithoutThread,
+            _ => Self::Samples,
+        }
     }
 }
 
@@ -72,7 +77,7 @@ impl EventWatcher {
     pub fn exit_method(&self) -> Option<ExitMethod> {
         self.started.as_ref().map(|(source, _)| match source {
             ExitSource::Thread(method, _) => *method,
-            ExitSource::Samples => ExitMethod::Samples,
+            ExitSource::Samples | ExitSource::WithoutThread => ExitMethod::Samples,
         })
     }
 
@@ -92,6 +97,11 @@ impl EventWatcher {
                 if !watcher.is_running() {
                     *source = ExitSource::Samples;
                 }
+            }
+            ExitSource::WithoutThread => {
+                sample.exits = replaced::find(sample, &self.processes, &vanished);
+                let notice = "Exit statuses are unknown and short crashes are missed, because no thread can be started.";
+                sample.notices.push(notice.to_owned());
             }
             ExitSource::Samples => {
                 sample.exits = replaced::find(sample, &self.processes, &vanished);

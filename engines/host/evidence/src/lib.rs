@@ -24,7 +24,7 @@ use std::{fmt, sync::Arc};
 use qd_diagnosis::{Coverage, Visibility};
 use qd_host_model::{Sample, details::SampleDetails, evidence::Evidence};
 
-use crate::worker::{Input, Worker};
+use crate::worker::{Input, Placement, Worker};
 pub use crate::{
     classify::classify,
     inventory::postmortem::{cron_jobs, logged_program, logged_server, postmortem},
@@ -35,6 +35,8 @@ pub use crate::{
         tail::journal_tail,
     },
 };
+
+const COARSE_TIMING: &str = "Slow responses can be missed, because too few threads can be started.";
 
 /// When failed system calls and response times are traced. Tracing adds to the cost of every system call on the machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -69,7 +71,7 @@ impl fmt::Debug for Collectors {
 }
 
 impl Collectors {
-    /// Starts the threads. `QD_HOST_TRACE=off` or `always` overrides `tracing`.
+    /// Starts the threads, unless few are left. `QD_HOST_TRACE=off` or `always` overrides `tracing`.
     #[must_use]
     pub fn start(tracing: Tracing) -> Self {
         let requested = tracing;
@@ -78,15 +80,19 @@ impl Collectors {
             Ok("") | Err(_) => tracing,
             Ok(_) => Tracing::Off,
         };
+        let placement = match qd_os::tasks::shortage() {
+            Some(_) => Placement::SamplingThread,
+            None => Placement::OwnThread,
+        };
         Self {
-            logs: Worker::start(Default::default),
-            calls: Worker::start(move || calls::CallCollector::new(tracing)),
-            containers: Worker::start(Default::default),
-            waits: Worker::start(Default::default),
-            inventory: Worker::start(Default::default),
-            timing: Worker::start(move || timing::TimingCollector::new(requested, tracing)),
-            stores: Worker::start(Default::default),
-            guests: Worker::start(Default::default),
+            logs: Worker::start(placement, Default::default),
+            calls: Worker::start(placement, move || calls::CallCollector::new(tracing)),
+            containers: Worker::start(placement, Default::default),
+            waits: Worker::start(placement, Default::default),
+            inventory: Worker::start(placement, Default::default),
+            timing: Worker::start(placement, move || timing::TimingCollector::new(requested, tracing)),
+            stores: Worker::start(placement, Default::default),
+            guests: Worker::start(placement, Default::default),
             previous: None,
         }
     }
@@ -103,6 +109,7 @@ impl Collectors {
             self.timing.coverage("connections", Visibility::Partial),
             self.stores.coverage(logs::AREA, Visibility::Partial),
             self.inventory.coverage("certificates", Visibility::Hidden),
+            Vec::from_iter((self.timing.is_inline()).then(|| Coverage::partial("connections", COARSE_TIMING.to_owned()))),
         ]
         .concat()
     }
@@ -136,6 +143,7 @@ impl Collectors {
         evidence.waits = self.waits.latest(notices);
         evidence.facts.extend_from_slice(&evidence.waits.addresses);
         evidence.timings = self.timing.latest(notices);
+        notices.extend(self.timing.is_inline().then(|| COARSE_TIMING.to_owned()));
         evidence.inventory = self.inventory.latest(notices);
         evidence.stores = self.stores.latest(notices);
         evidence.conditions = self.guests.latest(notices);

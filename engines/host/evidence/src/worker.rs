@@ -1,4 +1,5 @@
 //! Runs a collector on a thread of its own, so that a blocked read stops neither sampling nor the other collectors.
+//! When threads are scarce, it runs on the sampling thread instead.
 
 use std::{
     sync::{Arc, mpsc},
@@ -39,7 +40,7 @@ impl Input {
     }
 }
 
-pub(crate) trait Collector {
+pub(crate) trait Collector: Send + 'static {
     type Output: Clone + Default + Send + 'static;
     /// What it examines, as the subject of a sentence in the plural.
     const SUBJECT: &'static str;
@@ -65,19 +66,37 @@ struct TickResult<T> {
     gaps: Vec<Coverage>,
 }
 
-pub(crate) struct Worker<C: Collector> {
-    inputs: mpsc::SyncSender<Arc<Input>>,
-    results: mpsc::Receiver<TickResult<C::Output>>,
-    last: Option<TickResult<C::Output>>,
-    silent_ticks: u32,
+fn tick<C: Collector>(collector: &mut C, input: &Input) -> TickResult<C::Output> {
+    let mut notices = Vec::new();
+    let output = collector.collect(input, &mut notices);
+    let gaps = collector.gaps();
+    TickResult { output, notices, gaps }
 }
 
-impl<C: Collector> Worker<C> {
-    pub(crate) fn start(create: impl FnOnce() -> C + Send + 'static) -> Self {
+/// Where a collector runs if it has the choice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placement {
+    OwnThread,
+    SamplingThread,
+}
+
+enum Runner<C: Collector> {
+    Thread {
+        inputs: mpsc::SyncSender<Arc<Input>>,
+        results: mpsc::Receiver<TickResult<C::Output>>,
+    },
+    Inline {
+        collector: Box<C>,
+        result: Option<TickResult<C::Output>>,
+    },
+}
+
+impl<C: Collector> Runner<C> {
+    /// Returns `None` if the system refuses the thread. It is never joined, since it may be blocked.
+    fn spawn(create: impl FnOnce() -> C + Send + 'static) -> Option<Self> {
         let (inputs, received) = mpsc::sync_channel::<Arc<Input>>(1);
         let (sender, results) = mpsc::channel();
-        // A thread that cannot start gives no results, which `latest` reports. It is not joined, since it may be blocked.
-        let _detached = std::thread::Builder::new().name("qd-evidence".into()).spawn(move || {
+        let thread = std::thread::Builder::new().name("qd-evidence".into()).spawn(move || {
             let mut collector = create();
             loop {
                 let input = match received.recv_timeout(collector.poll().unwrap_or(Duration::MAX)) {
@@ -85,15 +104,28 @@ impl<C: Collector> Worker<C> {
                     Err(mpsc::RecvTimeoutError::Timeout) => continue,
                     Err(mpsc::RecvTimeoutError::Disconnected) => break,
                 };
-                let mut notices = Vec::new();
-                let output = collector.collect(&input, &mut notices);
-                let gaps = collector.gaps();
-                let _stopped = sender.send(TickResult { output, notices, gaps });
+                let _stopped = sender.send(tick(&mut collector, &input));
             }
         });
+        thread.is_ok().then_some(Self::Thread { inputs, results })
+    }
+}
+
+pub(crate) struct Worker<C: Collector> {
+    runner: Runner<C>,
+    last: Option<TickResult<C::Output>>,
+    silent_ticks: u32,
+}
+
+impl<C: Collector> Worker<C> {
+    pub(crate) fn start(placement: Placement, create: impl FnOnce() -> C + Copy + Send + 'static) -> Self {
+        let thread = (placement == Placement::OwnThread).then(|| Runner::spawn(create)).flatten();
+        let inline = || Runner::Inline {
+            collector: Box::new(create()),
+            result: None,
+        };
         Self {
-            inputs,
-            results,
+            runner: thread.unwrap_or_else(inline),
             last: None,
             silent_ticks: 0,
         }
@@ -102,11 +134,21 @@ impl<C: Collector> Worker<C> {
     /// Starts a tick, unless one is waiting already.
     pub(crate) fn offer(&mut self, input: &Arc<Input>) {
         self.silent_ticks = self.silent_ticks.saturating_add(1);
-        let _busy = self.inputs.try_send(Arc::clone(input));
+        match &mut self.runner {
+            Runner::Thread { inputs, .. } => _ = inputs.try_send(Arc::clone(input)),
+            Runner::Inline { collector, result } => {
+                collector.poll();
+                *result = Some(tick(&mut **collector, input));
+            }
+        }
     }
 
     pub(crate) fn latest(&mut self, notices: &mut Vec<String>) -> C::Output {
-        if let Some(result) = self.results.try_iter().last() {
+        let newest = match &mut self.runner {
+            Runner::Thread { results, .. } => results.try_iter().last(),
+            Runner::Inline { result, .. } => result.take(),
+        };
+        if let Some(result) = newest {
             (self.last, self.silent_ticks) = (Some(result), 0);
         }
         self.last.take_if(|_| self.silent_ticks > MAX_SILENT_TICKS);
@@ -121,6 +163,10 @@ impl<C: Collector> Worker<C> {
         notices.extend(last.gaps.iter().filter_map(|it| Some(it.gap("", &clock)?.to_string())));
         notices.extend(last.notices);
         last.output
+    }
+
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(self.runner, Runner::Inline { .. })
     }
 
     pub(crate) fn has_result(&self) -> bool {
@@ -147,5 +193,40 @@ impl<C: Collector> Worker<C> {
             .chain(last.gaps.iter().cloned())
             .chain(limits)
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct TickCounter(u32);
+
+    impl Collector for TickCounter {
+        type Output = u32;
+        const SUBJECT: &'static str = "Ticks";
+
+        fn collect(&mut self, _: &Input, _: &mut Vec<String>) -> u32 {
+            self.0 += 1;
+            self.0
+        }
+    }
+
+    #[test]
+    fn a_collector_without_a_thread_has_a_result_after_each_tick() {
+        let mut worker = Worker::start(Placement::SamplingThread, TickCounter::default);
+        let input = Arc::new(Input {
+            sample: Arc::default(),
+            previous: None,
+            details: Arc::default(),
+            logs: Vec::new(),
+        });
+        assert_eq!(worker.coverage("ticks", Visibility::Hidden)[0].visibility, Visibility::Hidden);
+        for count in 1..=3 {
+            worker.offer(&input);
+            assert_eq!(worker.latest(&mut Vec::new()), count);
+        }
+        assert_eq!(worker.coverage("ticks", Visibility::Hidden)[0].visibility, Visibility::Complete);
     }
 }

@@ -112,7 +112,7 @@ impl DescriptorIndex {
     pub(crate) fn new() -> Self {
         Self {
             holders: HashMap::new(),
-            workers: Workers::new("qd-host-fds", 8),
+            workers: Workers::new("qd-host-fds", 8).with_inline_fallback(),
             at_risk: BTreeSet::new(),
             filled_at: 0,
             deleted: Arc::default(),
@@ -235,7 +235,7 @@ impl DescriptorIndex {
                 .map(|(id, writer)| (id, writer.path.clone(), writer.size))
                 .collect();
         }
-        if self.workers.is_exhausted() {
+        if self.workers.is_exhausted() || self.workers.lacks_threads() {
             sample.notices.push(
                 "Socket owners and deleted files are stale because too many open files do not respond.".to_owned(),
             );

@@ -4,7 +4,7 @@ use std::{
     collections::{HashSet, VecDeque},
     hash::Hash,
     mem,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     thread,
     time::{Duration, Instant},
 };
@@ -18,6 +18,9 @@ const HUNG_JOB: Duration = Duration::from_millis(500);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 const STACK_SIZE: usize = 512 * 1024;
 
+/// Whether idle threads exit at once, which leaves the last tasks to other pools and to the user's commands.
+static ARE_TASKS_SCARCE: LazyLock<bool> = LazyLock::new(|| qd_os::tasks::shortage().is_some());
+
 type Job<R> = Box<dyn FnOnce() -> R + Send>;
 
 struct State<K, R> {
@@ -25,6 +28,8 @@ struct State<K, R> {
     running: Vec<(K, Instant)>,
     results: Vec<(K, R)>,
     threads: usize,
+    /// Whether the system has refused the last thread.
+    was_refused: bool,
     is_closed: bool,
 }
 
@@ -38,6 +43,7 @@ struct Shared<K, R> {
 pub(crate) struct Workers<K, R> {
     name: &'static str,
     max_threads: usize,
+    has_inline_fallback: bool,
     /// The keys of the jobs whose results have not been collected.
     pending: HashSet<K>,
     shared: Arc<Shared<K, R>>,
@@ -50,6 +56,7 @@ impl<K: Copy + Eq + Hash + Send + 'static, R: Send + 'static> Workers<K, R> {
             running: Vec::new(),
             results: Vec::new(),
             threads: 0,
+            was_refused: false,
             is_closed: false,
         };
         let shared = Shared {
@@ -60,9 +67,16 @@ impl<K: Copy + Eq + Hash + Send + 'static, R: Send + 'static> Workers<K, R> {
         Self {
             name,
             max_threads,
+            has_inline_fallback: false,
             pending: HashSet::new(),
             shared: Arc::new(shared),
         }
+    }
+
+    /// Lets [`Self::wait`] run the jobs itself when the pool gets no thread at all. For jobs that rarely hang.
+    pub(crate) fn with_inline_fallback(mut self) -> Self {
+        self.has_inline_fallback = true;
+        self
     }
 
     /// Queues a job, which starts at the next [`Self::wait`]. Returns false if its key has one, or the queue is full.
@@ -90,9 +104,12 @@ impl<K: Copy + Eq + Hash + Send + 'static, R: Send + 'static> Workers<K, R> {
                 } else if newest_job.is_none_or(|age| age >= SLOW_JOB) && state.threads < self.max_threads {
                     let shared = Arc::clone(&self.shared);
                     let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_SIZE);
-                    if builder.spawn(move || work(&shared)).is_ok() {
+                    state.was_refused = builder.spawn(move || work(&shared)).is_err();
+                    if !state.was_refused {
                         state.threads += 1;
                         can_progress = true;
+                    } else if self.has_inline_fallback && state.threads == 0 {
+                        return run_inline(&mut state);
                     }
                 }
             }
@@ -126,6 +143,17 @@ impl<K: Copy + Eq + Hash + Send + 'static, R: Send + 'static> Workers<K, R> {
         let hung = state.running.iter().filter(|job| job.1.elapsed() >= HUNG_JOB);
         !state.queue.is_empty() && hung.count() >= self.max_threads
     }
+
+    /// Returns whether jobs cannot start because the system refuses threads.
+    pub(crate) fn lacks_threads(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.was_refused && !state.queue.is_empty()
+    }
+}
+
+fn run_inline<K, R>(state: &mut State<K, R>) {
+    let results = state.queue.drain(..).map(|(key, job)| (key, job()));
+    state.results.extend(results);
 }
 
 impl<K, R> Drop for Workers<K, R> {
@@ -150,6 +178,7 @@ fn work<K: Copy + Eq, R>(shared: &Shared<K, R>) {
         shared.queue_drained.notify_all();
         let has_other_free_thread = state.threads > state.running.len() + 1;
         if has_other_free_thread
+            || *ARE_TASKS_SCARCE
             || (shared.job_queued.wait_for(&mut state, IDLE_TIMEOUT).timed_out() && state.queue.is_empty())
         {
             break;

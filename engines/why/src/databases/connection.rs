@@ -308,23 +308,28 @@ fn connect_tcp(server: &Server<'_>, listener: &Socket) -> Result<OwnedFd> {
     if accepting.is_some_and(|it| (it.owner, it.uid) != (listener.owner, listener.uid)) {
         return Err(DatabaseError::WrongPeer);
     }
-    on_own_thread(|| {
-        if let Some(inode) = listener.namespace {
-            let namespace = File::open(format!("/proc/{}/ns/net", server.pid))?;
-            if namespace.metadata()?.ino() != inode {
-                return Err(DatabaseError::WrongPeer);
-            }
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        }
+    let connect = || -> Result<OwnedFd> {
         permit(server, SentKind::Connection)?;
         Ok(TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?.into())
+    };
+    let Some(inode) = listener.namespace else {
+        return connect();
+    };
+    on_own_thread(|| {
+        let namespace = File::open(format!("/proc/{}/ns/net", server.pid))?;
+        if namespace.metadata()?.ino() != inode {
+            return Err(DatabaseError::WrongPeer);
+        }
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        connect()
     })
 }
 
 /// Runs `action` on a thread that then ends, together with its credentials and namespace.
 fn on_own_thread<T: Send>(action: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, action)?;
+        let thread = std::thread::Builder::new().spawn_scoped(scope, action);
+        let thread = thread.map_err(|error| io::Error::other(format!("cannot start a thread: {error}")))?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }

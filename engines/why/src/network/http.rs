@@ -84,9 +84,13 @@ pub(crate) fn get(investigation: &Investigation, url: &Url, reach: &Reach, timeo
     investigation.permit(SentKind::Request, url.host_str()?).then_some(())?;
     let (mut transfer, started) = (Transfer::default(), Instant::now());
     transfer.response.started = now();
-    let error = in_network(reach.namespace_pid, || block_on(timeout, transfer.run(url, address)))
-        .flatten()
-        .err();
+    let result = in_network(reach.namespace_pid, || block_on(timeout, transfer.run(url, address)));
+    if result.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
+        let reason = "The URL was not requested: no thread can be started".to_owned();
+        investigation.gap(Coverage::hidden("requests", reason));
+        return None;
+    }
+    let error = result.flatten().err();
     if let Some(rustls::Error::InvalidCertificate(_)) = error.as_ref().and_then(tls::tls_error) {
         return withhold();
     }

@@ -161,6 +161,7 @@ fn as_client<T: Send>(
         );
         investigation.gap(match error.kind() {
             io::ErrorKind::NotFound => Coverage::partial("network", format!("{reason}: it has no visible process")),
+            io::ErrorKind::WouldBlock => Coverage::hidden("network", format!("{reason}: no thread can be started")),
             kind => Coverage::hidden("network", format!("{reason}: {kind}"))
                 .with_remedy(qd_root::remedy(Capability::SysAdmin)),
         });

@@ -74,7 +74,7 @@ impl Runtime {
         let mut all = Vec::from_iter(daemons.filter_map(|it| Self::from_process(sample, it)));
         all.extend(check_podman_in_use(user == 0).map(|()| Self::Podman));
         let local = xdg::STATE.find_or_home().map(|dir| dir.join("quarterdeck/containers"));
-        all.extend(local.filter(|dir| dir.is_dir()).map(Self::Local));
+        all.extend(local.filter(|dir| qd_os::mounts::responds(dir) && dir.is_dir()).map(Self::Local));
         all
     }
 
@@ -113,7 +113,8 @@ fn check_podman_in_use(is_root: bool) -> Option<()> {
         let list = data.join(format!("containers/storage/{driver}-containers/containers.json"));
         list.metadata().is_ok_and(|it| it.len() > "null".len() as u64)
     };
-    (marker.exists() && ["overlay", "vfs", "btrfs", "zfs"].iter().any(has_containers)).then_some(())
+    let responds = qd_os::mounts::responds(&marker) && qd_os::mounts::responds(&data);
+    (responds && marker.exists() && ["overlay", "vfs", "btrfs", "zfs"].iter().any(has_containers)).then_some(())
 }
 
 /// Reads from one runtime, in the formats of Docker's API.

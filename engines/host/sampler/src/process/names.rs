@@ -20,8 +20,8 @@ pub(super) struct NameReader {
 impl NameReader {
     pub(super) fn new() -> Self {
         Self {
-            commands: Workers::new("qd-host-cmdline", 16),
-            lookups: Workers::new("qd-host-users", 2),
+            commands: Workers::new("qd-host-cmdline", 16).with_inline_fallback(),
+            lookups: Workers::new("qd-host-users", 2).with_inline_fallback(),
             users: HashMap::new(),
         }
     }
@@ -69,7 +69,7 @@ impl NameReader {
             }
             self.users.insert(uid, name);
         }
-        if self.commands.is_exhausted() {
+        if self.commands.is_exhausted() || self.commands.lacks_threads() {
             sample
                 .notices
                 .push("Command lines are stale or missing because too many reads of them hang.".to_owned());

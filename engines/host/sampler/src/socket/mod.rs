@@ -153,6 +153,11 @@ pub(crate) struct SocketTable {
 }
 
 impl SocketTable {
+    /// Returns whether other network namespaces were not read, because the system refused a thread.
+    pub(crate) fn lacks_thread(&self) -> bool {
+        self.foreign.lacks_thread
+    }
+
     pub(crate) fn refresh(&mut self, cx: &Context, processes: &ProcessTable, sample: &mut Sample) {
         let sockstat = ["net/sockstat", "net/sockstat6"]
             .map(|path| cx.proc.text(path).unwrap_or_default())

@@ -33,6 +33,8 @@ struct Namespace {
 #[derive(Default)]
 pub(super) struct ForeignListeners {
     namespaces: BTreeMap<u64, Namespace>,
+    /// Whether the system has refused the thread for the last read.
+    pub(super) lacks_thread: bool,
 }
 
 impl ForeignListeners {
@@ -59,6 +61,7 @@ impl ForeignListeners {
         }
         due.sort_unstable();
         due.truncate(if cx.is_first() { MAX_NAMESPACES } else { BUDGET });
+        self.lacks_thread = false;
         if !due.is_empty() {
             // The thread ends afterwards, so nothing stays in a namespace and keeps it alive.
             let read = || {
@@ -67,6 +70,7 @@ impl ForeignListeners {
                     .collect::<Vec<_>>()
             };
             let results = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, read).ok()?.join().ok());
+            self.lacks_thread = results.is_none();
             for (inode, result) in results.unwrap_or_default() {
                 let known = self.namespaces.entry(inode).or_default();
                 known.read_at = Some(cx.tick);

@@ -7,7 +7,10 @@ mod usage;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     path::PathBuf,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -100,6 +103,8 @@ struct Entry {
     /// The result of the last probe for writers, and the tick from which the next one may start.
     probed: BTreeMap<String, PathGrowth>,
     probe_at: u64,
+    /// Whether the system has refused the last process that was to measure it.
+    was_child_refused: Arc<AtomicBool>,
 }
 
 pub(crate) struct FilesystemTable {
@@ -123,7 +128,7 @@ impl FilesystemTable {
             mount_generation: 0,
             has_too_many_namespaces: false,
             index: MountIndex::default(),
-            local: Workers::new("qd-host-statfs", 8),
+            local: Workers::new("qd-host-statfs", 8).with_inline_fallback(),
             remote: Workers::new("qd-host-statfs", 32),
             probes: Workers::new("qd-host-writers", 4),
         }
@@ -146,7 +151,12 @@ impl FilesystemTable {
             let mount_id = cx.is_native.then_some(mount.id);
             let is_local = !mount.needs_fuse && is_listed(LOCAL_KINDS, &mount.kind);
             if mount.needs_fuse {
-                self.remote.submit(*device, move || usage::measure_in_child(&path));
+                let was_refused = Arc::clone(&entry.was_child_refused);
+                self.remote.submit(*device, move || {
+                    let usage = usage::measure_in_child(&path);
+                    was_refused.store(usage.is_err(), Ordering::Relaxed);
+                    usage.ok().flatten()
+                });
             } else {
                 let workers = if is_local { &mut self.local } else { &mut self.remote };
                 workers.submit(*device, move || usage::measure(&path, mount_id));
@@ -161,6 +171,12 @@ impl FilesystemTable {
         self.remote.wait(deadline);
     }
 
+    /// Returns whether some file systems are not measured, because the system refuses threads or processes.
+    pub(crate) fn lacks_tasks(&self) -> bool {
+        let was_refused = |entry: &Entry| entry.was_child_refused.load(Ordering::Relaxed);
+        self.local.lacks_threads() || self.remote.lacks_threads() || self.entries.values().any(was_refused)
+    }
+
     /// Collects the measurements and fills in the file systems, without their writers.
     pub(crate) fn finish(&mut self, cx: &Context, sample: &mut Sample, details: &mut SampleDetails) {
         self.wait(cx.worker_deadline());
@@ -168,7 +184,8 @@ impl FilesystemTable {
             if let Some(entry) = self.entries.get_mut(&device) {
                 entry.set_usage(cx, usage, sample.uptime);
                 // A child that keeps failing would look like a crash loop.
-                if entry.mount.needs_fuse && usage.is_none_or(|usage| usage.size == 0) {
+                let has_run = entry.mount.needs_fuse && !entry.was_child_refused.load(Ordering::Relaxed);
+                if has_run && usage.is_none_or(|usage| usage.size == 0) {
                     entry.due_at = cx.tick + RETRY_PERIOD;
                 }
             }
@@ -421,6 +438,7 @@ impl Entry {
             mount: mount.clone(),
             seen_from,
             usage: None,
+            was_child_refused: Arc::default(),
             due_at: 0,
             found_at: earlier.map_or(cx.tick, |old| old.found_at),
             read_only_cause,

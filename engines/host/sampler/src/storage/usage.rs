@@ -43,9 +43,9 @@ pub(super) fn measure(path: &Path, mount_id: Option<u64>) -> Option<FilesystemUs
 }
 
 /// Runs `stat -f`. A thread whose request a FUSE daemon has accepted cannot be killed, and would keep this process
-/// from exiting.
+/// from exiting. Fails if the system refuses a process.
 #[allow(unsafe_code)]
-pub(super) fn measure_in_child(path: &Path) -> Option<FilesystemUsage> {
+pub(super) fn measure_in_child(path: &Path) -> io::Result<Option<FilesystemUsage>> {
     let mut command = Command::new("stat");
     command
         .args(["-f", "-c", "%S %b %f %a %c %d", "--"])
@@ -55,8 +55,14 @@ pub(super) fn measure_in_child(path: &Path) -> Option<FilesystemUsage> {
     unsafe {
         command.pre_exec(|| set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from));
     }
-    let output = command.stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
-    let [unit, blocks, free, available, inodes, inodes_free] = numbers(str::from_utf8(&output.stdout).ok()?);
+    match command.stdin(Stdio::null()).stderr(Stdio::null()).output() {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(error),
+        output => Ok(output.ok().and_then(|output| parse_usage(&output.stdout))),
+    }
+}
+
+fn parse_usage(output: &[u8]) -> Option<FilesystemUsage> {
+    let [unit, blocks, free, available, inodes, inodes_free] = numbers(str::from_utf8(output).ok()?);
     Some(usage([
         unit?,
         blocks?,

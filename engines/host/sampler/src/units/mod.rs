@@ -54,7 +54,7 @@ pub(crate) struct UnitTable {
 impl UnitTable {
     pub(crate) fn new() -> Self {
         Self {
-            worker: Workers::new("qd-host-units", 1),
+            worker: Workers::new("qd-host-units", 1).with_inline_fallback(),
             states: Arc::default(),
             error: None,
             queried_at: 0,

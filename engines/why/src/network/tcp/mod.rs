@@ -179,16 +179,14 @@ impl<'a> AddressCheck<'a> {
         addresses.retain(|it| *it == first || !it.ip().is_loopback() || failing.contains(it));
         let mut attempts = std::thread::scope(|scope| {
             let start = |to: SocketAddr| {
-                std::thread::Builder::new().spawn_scoped(scope, move || connect(origin, to, self.timeout))
+                let thread = std::thread::Builder::new().spawn_scoped(scope, move || connect(origin, to, self.timeout));
+                (to, thread.ok())
             };
-            let threads = Vec::from_iter(
-                addresses
-                    .iter()
-                    .copied()
-                    .filter(|_| addresses.len() > 1)
-                    .flat_map(start),
-            );
-            Vec::from_iter(threads.into_iter().filter_map(|it| it.join().ok()?))
+            let threads = Vec::from_iter(addresses.iter().copied().filter(|_| addresses.len() > 1).map(start));
+            Vec::from_iter(threads.into_iter().filter_map(|(to, thread)| match thread {
+                Some(thread) => thread.join().ok()?,
+                None => connect(origin, to, self.timeout),
+            }))
         });
         attempts.sort_by_key(|it| it.result.is_err());
         if let ([good, .., bad], Some((name, _))) = (&attempts[..], self.host)
