@@ -8,15 +8,15 @@ use std::{
 };
 
 use qd_client::{ClientError, Exit, Mouse, Options, Probe, Writer};
-use qd_command::{Cli, Failure, output::print, session::paths};
+use qd_command::{Cli, Failure, output::print};
 use qd_core::retry::RetryPolicy;
 use qd_proto::{Attach, AttachMode, CreateMode, ProtoError};
-use qd_session::Archive;
 use qd_sockets::{SocketDir, SocketError, SocketId};
 
 use crate::{
     connect,
     remote::{ConnectError, Host},
+    startup::Startup,
 };
 
 /// A server that exits within this time of an attach counts as a failed reconnect.
@@ -45,6 +45,8 @@ pub(crate) struct Attachment {
     pub(crate) successor: Option<String>,
     /// The socket of the last connection. A reconnect returns to it, whatever its name is by then.
     socket: Option<SocketId>,
+    /// The start of the session that the last connection has created.
+    startup: Option<Startup>,
 }
 
 impl Attachment {
@@ -59,6 +61,7 @@ impl Attachment {
             has_opened_view: false,
             successor: None,
             socket: None,
+            startup: None,
         }
     }
 
@@ -74,7 +77,16 @@ impl Attachment {
                 self.socket = dir.socket_id(&self.name);
             }
             let (hello, options) = self.attach_request(cli, std::mem::take(&mut is_first))?;
+            let startup = self.startup.take();
+            if let Some(startup) = &startup {
+                startup.await_accept(&stream)?;
+            }
             let exit = match qd_client::run(stream, hello, options) {
+                // A session that its user has never seen must not keep their last processes.
+                Err(error @ ClientError::Setup(_)) => {
+                    let cause = error.to_string();
+                    return Err(startup.map_or_else(|| Failure::failed(&cause), |startup| startup.fail(&cause)));
+                }
                 // The replacement server also exited, before its greeting.
                 Err(ClientError::Server(ProtoError::Io(_))) if lost > 0 => Exit::ServerGone,
                 Err(ClientError::Server(ProtoError::Version { .. })) if self.successor.is_some() => {
@@ -135,7 +147,8 @@ impl Attachment {
         match connected {
             Err(SocketError::Missing(_)) if lost > 0 => Err(server_exited(&self.name)),
             Err(SocketError::Missing(_)) if self.create_mode != CreateMode::No || was_lost(&self.name) => {
-                connect::launch_and_connect(cli, dir, &self.name, self.create_mode == CreateMode::Past)
+                let startup = connect::launch_for_attach(cli, dir, &self.name, self.create_mode == CreateMode::Past)?;
+                self.startup.insert(startup).connect()
             }
             other => other.map_err(Failure::from),
         }
@@ -227,8 +240,7 @@ pub(crate) fn current_values(names: Vec<String>) -> impl Iterator<Item = (String
 
 /// Returns true if the session exited unexpectedly, in which case attaching restores it.
 fn was_lost(name: &str) -> bool {
-    let past = Archive::new(&paths().state_dir).newest(name);
-    past.is_some_and(|p| !p.ended)
+    connect::saved_session(name).is_ok_and(|saved| saved.is_some_and(|saved| !saved.ended))
 }
 
 fn server_exited(name: &str) -> Failure {

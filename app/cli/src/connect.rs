@@ -3,10 +3,9 @@
 use std::{
     os::{
         fd::{AsFd, OwnedFd},
-        unix::{net::UnixStream, process::CommandExt},
+        unix::process::CommandExt,
     },
     process::{Command, Stdio},
-    time::{Duration, Instant},
 };
 
 use qd_command::{
@@ -18,7 +17,7 @@ use qd_command::{
     time,
 };
 use qd_proto::{AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
-use qd_session::SessionLog;
+use qd_session::{SavedSession, SessionLog};
 use qd_sockets::{SocketDir, SocketError};
 
 use crate::{
@@ -27,13 +26,12 @@ use crate::{
     fork,
     remote::{self, Host, Installer},
     require_terminal, serve,
+    startup::{self, Startup},
 };
-
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Loads the configuration, with the options of `qd options`.
 pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure> {
-    let mut loaded = qd_config::load(&cli.config_file());
+    let mut loaded = cli.load_config();
     if let Some(text) = &cli.options {
         loaded
             .override_options(text)
@@ -109,8 +107,7 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
         None => only_session(&dir)?,
     };
     qd_sockets::check_name(&name).map_err(Failure::usage)?;
-    let is_saved = || qd_session::Archive::new(&paths().state_dir).newest(&name).is_some();
-    if a.restore && !a.create && !is_saved() && dir.connect(&name).is_err() {
+    if a.restore && !a.create && dir.connect(&name).is_err() && saved_session(&name)?.is_none() {
         return Err(Failure::failed(format!(
             "saved session {name} not found; qd welcome lists them, and --create starts a new one"
         )));
@@ -123,8 +120,7 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
                     restore: a.restore,
                     ..in_background()
                 };
-                launch(cli, &dir, &name, &args, StartMethod::Fork)?;
-                Ok(dir.ask(&name, Purpose::Info).map(drop)?)
+                launch(cli, &dir, &name, &args, StartMethod::Fork)?.await_response()
             }
             Err(e) => Err(Failure::from_error(&e)),
         };
@@ -134,6 +130,13 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     let mut attachment = Attachment::new(SessionLocation::Local(dir), name);
     (attachment.create_mode, attachment.exclusive) = (create_mode(a), a.exclusive);
     attachment.run(cli)
+}
+
+/// Reads the newest saved state of a session. Fails if the state directory hangs.
+pub(crate) fn saved_session(name: &str) -> Result<Option<SavedSession>, Failure> {
+    let dir = paths().state_dir;
+    qd_os::mounts::check(&dir).context(format_args!("cannot read the saved sessions in {}", dir.display()))?;
+    Ok(qd_session::Archive::new(&dir).newest(name))
 }
 
 fn create_mode(a: &AttachArgs) -> CreateMode {
@@ -216,7 +219,7 @@ fn attach_temporary(cli: &Cli, prefix: &str, args: &ServerArgs) -> Result<(), Fa
     if args.replay.is_none() {
         check_not_nested(cli, &name)?;
     }
-    launch(cli, &dir, &name, args, StartMethod::Exec)?;
+    launch(cli, &dir, &name, args, StartMethod::Exec)?.await_response()?;
     Attachment::new(SessionLocation::Local(dir), name).run(cli)
 }
 
@@ -238,7 +241,7 @@ impl Launcher for LocalLauncher {
         let dir = sockets();
         match dir.connect(name) {
             Ok(_) => Ok(()),
-            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background(), StartMethod::Exec),
+            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background(), StartMethod::Exec)?.await_response(),
             Err(e) => Err(Failure::from_error(&e)),
         }
     }
@@ -284,11 +287,12 @@ enum StartMethod {
 
 /// Starts the server of a session that the caller has just failed to find. The socket is bound first, so
 /// clients can connect immediately.
-fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs, method: StartMethod) -> Result<(), Failure> {
+fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs, method: StartMethod) -> Result<Startup, Failure> {
     // A client that attaches sees the error in the session.
     if args.detached.is_some() {
         check_layout(cli)?;
     }
+    startup::check_tasks(name)?;
     crate::ensure_descriptors();
     let scope = qd_session::logind::scope_command();
     // Another search of all processes is only worth its time after the slow probe for a scope.
@@ -299,7 +303,9 @@ fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs, method: Sta
     };
     let claim = claim?;
     // The server reports a log that cannot be opened, and retries.
-    let log = SessionLog::open(&paths().state_dir, name).ok();
+    let state_dir = Some(paths().state_dir).filter(|dir| qd_os::mounts::responds(dir));
+    let log = state_dir.and_then(|dir| SessionLog::open(&dir, name).ok());
+    let startup = Startup::new(dir, name, log.as_ref());
     let may_fork = method == StartMethod::Fork && scope.is_none();
     let exe = std::env::current_exe().context("cannot find the qd executable")?;
     let mut command = if let Some(mut scope) = scope {
@@ -323,36 +329,42 @@ fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs, method: Sta
     if let Some(log) = log.as_ref().filter(|_| may_fork)
         && fork::start(cli.fronts, &mut command, &[listener.as_fd(), lock.as_fd(), log.as_fd()]).is_some()
     {
-        return Ok(());
+        return Ok(startup);
     }
     command
         .stdin(Stdio::from(OwnedFd::from(listener)))
         .stdout(Stdio::from(lock))
         .stderr(log.map_or_else(Stdio::null, Stdio::from));
-    command.spawn().context("cannot start the session's server")?;
-    Ok(())
+    let spawned = command.spawn();
+    // Releases the socket and the lock, whose files could otherwise not be removed.
+    drop(command);
+    match spawned {
+        Ok(_) => Ok(startup),
+        Err(error) => Err(startup.fail(&format!("cannot create a process: {error}"))),
+    }
 }
 
 /// Starts a session for a client that attaches at once.
-pub(crate) fn launch_and_connect(cli: &Cli, dir: &SocketDir, name: &str, restore: bool) -> Result<UnixStream, Failure> {
+pub(crate) fn launch_for_attach(cli: &Cli, dir: &SocketDir, name: &str, restore: bool) -> Result<Startup, Failure> {
     let args = ServerArgs {
         restore,
         ..ServerArgs::default()
     };
-    launch(cli, dir, name, &args, StartMethod::Fork)?;
-    Ok(dir.connect(name)?)
+    launch(cli, dir, name, &args, StartMethod::Fork)
 }
 
-fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
-    let mut out = Vec::new();
+/// Returns the information of the sessions that respond, and the names of those that are stuck.
+fn infos(dir: &SocketDir) -> Result<(Vec<SessionInfo>, Vec<String>), Failure> {
+    let (mut out, mut stuck) = (Vec::new(), Vec::new());
     for name in dir.names()? {
-        match dir.ask(&name, Purpose::Info) {
+        match dir.ask_unless_stuck(&name, Purpose::Info) {
             Ok(ServerMsg::Info(i)) => out.push(i),
             Ok(_) => print_stderr(&format!("unexpected response from session {name}")),
+            Err(e) if e.is_stuck() => stuck.push(name),
             Err(e) => print_stderr(&format!("{name}: {e}")),
         }
     }
-    Ok(out)
+    Ok((out, stuck))
 }
 
 pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
@@ -363,8 +375,12 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
             "panes": i.panes, "build": i.build,
         })
     };
-    let (filter, all) = (l.filter.within(&l.time)?, infos(&dir)?);
-    if all.is_empty() && !l.short && !l.json {
+    let filter = l.filter.within(&l.time)?;
+    let (all, stuck) = infos(&dir)?;
+    for name in &stuck {
+        print_stderr(&format!("the session {name} does not respond, and is not listed; `qd kill {name}` ends it"));
+    }
+    if all.is_empty() && stuck.is_empty() && !l.short && !l.json {
         print_stderr("no session is running; run qd to start one");
     }
     let mut list = filter.select_timed(all, to_json, |i| Some(time::from_unix_seconds(i.created)))?;
@@ -387,22 +403,6 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
         let attached = (i.clients > 0).then(|| format!(" (attached: {})", i.clients));
         let attached = attached.unwrap_or_default();
         print(&format!("{}: {tabs}, {panes}, created {age} ago{attached}\n", i.name));
-    }
-    Ok(())
-}
-
-/// Stops sessions, and waits for each to release its name.
-pub(crate) fn kill(mut names: Vec<String>) -> Result<(), Failure> {
-    let (dir, own) = (sockets(), current_session());
-    // This process ends with its own session.
-    names.sort_by_key(|name| Some(name) == own.as_ref());
-    for name in names {
-        dir.ask(&name, Purpose::Kill)?;
-        // The server responds before it shuts down, and a script's next command may reuse the name.
-        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-        while (dir.socket(&name).exists() || dir.connect(&name).is_ok()) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(10));
-        }
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use qd_command::{Cli, Command, Failure, FlagMeaning, ShortFlag, action, output::
 
 use crate::{
     cli::{PipeArgs, SessionCommand, StartupCommand, ToolCommand, UpgradeArgs},
-    connect, doctor, events, records,
+    connect, doctor, events, kill, records,
     remote::{self, forward},
     serve, sessions, setup, upgrade,
 };
@@ -21,8 +21,8 @@ impl Command for SessionCommand {
             Self::Pipe(args) => events::pipe(cli, args),
             Self::Watch { name, remote_qd } => connect::watch(cli, name.as_deref(), &remote_qd),
             Self::Ls(args) => args.host.as_deref().map_or_else(|| connect::list(&args), forward::list),
-            Self::Kill(args) if args.all => connect::kill(sessions::running()?),
-            Self::Kill(args) => connect::kill(forward::for_sessions(&["kill"], args.names)?),
+            Self::Kill(args) if args.all => kill::kill_all(),
+            Self::Kill(args) => kill::kill(forward::for_sessions(&["kill"], args.names)?),
             Self::KillAllSessions { yes } => sessions::kill_all(yes),
             Self::DeleteSession { name, force } => {
                 let local = forward::for_sessions(&["delete-session", "--force"][..=usize::from(force)], vec![name])?;

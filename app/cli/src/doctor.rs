@@ -13,6 +13,7 @@ use qd_command::{
 };
 use qd_core::Bytes;
 use qd_kit::text_table::TableLayout;
+use qd_os::mounts;
 use rustix::{
     fs::Access,
     pty::{OpenptFlags, openpt},
@@ -62,6 +63,14 @@ fn locale() -> CheckResult {
     }
 }
 
+/// Runs a check that uses `path`, unless its mount hangs.
+fn unless_hung(path: &Path, check: impl FnOnce() -> CheckResult) -> CheckResult {
+    match mounts::check(path) {
+        Ok(()) => check(),
+        Err(error) => Failed(format!("{}: {error}", path.display())),
+    }
+}
+
 /// Returns the directory or its nearest existing ancestor.
 fn nearest(dir: &Path) -> &Path {
     dir.ancestors().find(|above| above.exists()).unwrap_or(dir)
@@ -90,18 +99,30 @@ fn disk(dir: &Path, wanted: u64) -> CheckResult {
 }
 
 fn sockets() -> CheckResult {
-    match qd_sockets::SocketDir::open(session::sockets().path()) {
+    match qd_sockets::SocketDir::open_for_sessions(session::sockets().path()) {
         Ok(dir) => Passed(dir.path().display().to_string()),
         Err(e) => Failed(format!("{e}; set XDG_RUNTIME_DIR to use another directory")),
     }
 }
 
+fn tasks() -> CheckResult {
+    match qd_os::tasks::shortage() {
+        Some(shortage) => Warning(format!("{shortage}: raise the limit, or end some programs")),
+        None => Passed("processes and threads can be started".to_owned()),
+    }
+}
+
 fn logs() -> CheckResult {
-    let entries = std::fs::read_dir("/var/log").into_iter().flatten().flatten();
-    let files: Vec<_> = entries
-        .map(|e| e.path())
-        .filter(|p| p.is_file() && !p.to_string_lossy().contains("btmp"))
-        .collect();
+    let dir = Path::new("/var/log");
+    let mut files = Vec::new();
+    if mounts::responds(dir) {
+        files.extend(std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()));
+    }
+    let mut paths = files.iter().map(PathBuf::as_path).chain([dir]);
+    if let Some((path, error)) = paths.find_map(|path| mounts::check(path).err().map(|error| (path, error))) {
+        return Warning(format!("{}: {error}", path.display()));
+    }
+    files.retain(|path| path.is_file() && !path.to_string_lossy().contains("btmp"));
     let is_denied = |file: &&PathBuf| rustix::fs::access(*file, Access::READ_OK).is_err();
     let (denied, total) = (files.iter().filter(is_denied).count(), files.len());
     let problem = format!("{denied} of {total} files in /var/log are not readable");
@@ -122,14 +143,14 @@ fn logout() -> CheckResult {
 pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
     let paths = session::paths();
     let file = cli.config_file();
-    let loaded = qd_config::load(&file);
+    let loaded = cli.load_config();
     let redaction = qd_recorder::Redaction::with(loaded.config.redact.iter().map(String::as_str));
-    let config = match (loaded.diagnostics.len(), redaction) {
+    let config = unless_hung(&file, || match (loaded.diagnostics.len(), redaction) {
         (_, Err(e)) => Failed(format!("{}: {e}", file.display())),
         (0, _) if file.exists() => Passed(file.display().to_string()),
         (0, _) => Passed("built-in defaults".to_owned()),
         (n, _) => Warning(format!("{} has {n} problems: run qd setup --check", file.display())),
-    };
+    });
     let pty = match openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY) {
         Ok(_) => Passed("shells can be started".to_owned()),
         Err(e) => Failed(format!("/dev/ptmx: {e}: mount devpts on /dev/pts")),
@@ -153,10 +174,11 @@ pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
         ("locale", locale()),
         ("config", config),
         ("sockets", sockets()),
-        ("state", state(&paths.state_dir)),
-        ("disk", disk(&paths.state_dir, recorded.unwrap_or(0))),
+        ("state", unless_hung(&paths.state_dir, || state(&paths.state_dir))),
+        ("disk", unless_hung(&paths.state_dir, || disk(&paths.state_dir, recorded.unwrap_or(0)))),
         ("pty", pty),
         ("files", files),
+        ("tasks", tasks()),
         ("logs", logs()),
     ];
     let of_fronts = cli

@@ -9,10 +9,12 @@ mod default_command;
 mod demo;
 mod dispatch;
 mod doctor;
+mod environment;
 mod events;
 mod fork;
 mod guess;
 mod help;
+mod kill;
 mod manual;
 mod parser;
 mod records;
@@ -22,10 +24,11 @@ mod serve;
 mod sessions;
 mod setup;
 mod short_flags;
+mod startup;
 mod temporary;
 mod upgrade;
 
-use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode, sync::OnceLock};
+use std::{ffi::OsString, io::IsTerminal, path::{Path, PathBuf}, process::ExitCode, sync::OnceLock};
 
 use clap::FromArgMatches;
 use qd_command::{
@@ -117,7 +120,9 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
     cli.fronts = fronts;
     cli.launcher = Some(&connect::LocalLauncher);
     cli.config = cli.config.or_else(remote::forwarded_config);
-    if let Some(missing) = cli.config.as_ref().filter(|path| !path.exists()) {
+    // A file on a mount that hangs is reported when it is loaded.
+    let is_missing = |path: &&PathBuf| qd_os::mounts::responds(path) && !path.exists();
+    if let Some(missing) = cli.config.as_ref().filter(is_missing) {
         return Err(Failure::usage(format!(
             "configuration file {} not found",
             missing.display()
@@ -131,6 +136,7 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
     {
         return result;
     }
+    environment::avoid_hung_directories(&matches);
     let mut owners = parser::all_commands(fronts).filter(|commands| (commands.has)(name));
     let result = owners.find_map(|commands| (commands.run)(&cli, &matches).ok());
     let result = result.unwrap_or_else(|| Err(Failure::usage(format!("invalid arguments for `qd {name}`"))));

@@ -52,7 +52,7 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         command.arg0("qd").args(server_args(cli, a, "server"));
         command.env_remove(MISSING_DIR);
         match &cwd {
-            Some(dir) if dir.join(".").is_dir() => _ = command.current_dir(dir),
+            Some(dir) if qd_os::mounts::responds(dir) && dir.join(".").is_dir() => _ = command.current_dir(dir),
             Some(dir) => _ = command.env(MISSING_DIR, dir),
             None => {}
         }
@@ -70,7 +70,7 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         Ok(qd_terminal::HoldOutcome::Ended) => Ok(()),
         // The server has already logged the cause.
         Ok(qd_terminal::HoldOutcome::Never(_)) => Err(Failure::failed("the session's server did not start")),
-        Err(e) => Err(Failure::failed(format!("cannot hold the session's terminals: {e}"))),
+        Err(e) => Err(Failure::failed(format!("cannot start the session's server: {e}"))),
     }
 }
 

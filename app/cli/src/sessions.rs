@@ -6,7 +6,7 @@ use qd_command::{Cli, Failure, output::print, session};
 use qd_pane::Refused;
 use qd_session::Archive;
 
-use crate::connect;
+use crate::{connect, kill::kill};
 
 fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     if yes {
@@ -26,7 +26,7 @@ fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     }
 }
 
-pub(crate) fn running() -> Result<Vec<String>, Failure> {
+fn running() -> Result<Vec<String>, Failure> {
     session::sockets().names().map_err(Failure::from)
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
         return Err(Failure::failed("no session is running"));
     }
     confirm(&format!("Stop {} and all programs in them?", names.join(", ")), yes)?;
-    connect::kill(names)
+    kill(names)
 }
 
 pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
@@ -48,7 +48,7 @@ pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
                 "the session {name} is running; use --force to stop it first"
             )));
         }
-        connect::kill(vec![name.to_owned()])?;
+        kill(vec![name.to_owned()])?;
     } else if archive.newest(name).is_none() {
         return Err(Failure::failed(format!("saved session {name} not found")));
     }

@@ -1,7 +1,8 @@
 //! Sessions that leave nothing behind: a view as a tool, and the demo.
 //!
 //! The command starts a server without a holder, whose files are all in one private directory. A socket pair, the
-//! lifeline, joins the two processes, so that whichever outlives the other removes that directory.
+//! lifeline, joins the two processes, so that whichever outlives the other removes that directory. A tool also
+//! runs without the directory, and then records nothing.
 
 use std::{
     fs::{self, File, Permissions},
@@ -13,14 +14,15 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{Arc, mpsc},
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use qd_client::modes;
 use qd_command::{Cli, Failure, ResultExt, session};
 use qd_mux::PaneSpec;
+use qd_os::{mounts, xdg};
 use qd_session::{Options, RestorePolicy, TemporarySession, TestPanes, Welcome};
-use qd_sockets::SocketDir;
+use qd_sockets::{Claim, SocketDir};
 use rustix::termios::{self, OptionalActions, OutputModes, Termios};
 use signal_hook::consts::SIGTERM;
 use tempfile::TempDir;
@@ -34,6 +36,8 @@ use crate::{
 const SERVER_COMMAND: &str = "temporary-server";
 /// Leaves room for the names of engines' sockets within the 108 bytes of an address.
 const MAX_BASE_DIR_BYTES: usize = 40;
+/// The directories, the socket and the lock without which a server cannot start.
+const MIN_FILES: usize = 8;
 /// How long a server may take to stop its programs and engines.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 const STOP_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,20 +80,87 @@ pub(crate) fn run_tool(cli: &Cli, spec: PaneSpec) -> Result<(), Failure> {
         rustix::stdio::dup2_stdin(&tty).context("cannot read from /dev/tty")?;
     }
     crate::require_terminal()?;
-    let runtime_dir = qd_os::xdg::runtime_dir();
-    let dir = private_dir("qd-tool-", runtime_dir.unwrap_or_else(|| "/dev/shm".into()))?;
-    run(cli, "qd", dir.path(), &TemporarySession::Tool(Box::new(spec)), |_| {})
+    let (mut cli, mut hung_variables) = (cli.clone(), Vec::new());
+    if !mounts::responds(&session::paths().state_dir) {
+        hung_variables.push(xdg::STATE.variable());
+    }
+    let dir = match mounts::check(&cli.config_file()) {
+        Ok(()) => private_dir("qd-tool-", xdg::runtime_dir().unwrap_or_else(|| "/dev/shm".into()))
+            .map_err(|_| "nothing is recorded: no temporary directory is writable".to_owned()),
+        // A recording would lack the user's rules of redaction.
+        Err(error) => {
+            cli.config = None;
+            hung_variables.push(xdg::CONFIG.variable());
+            Err(format!("default settings, and nothing is recorded: {error}"))
+        }
+    };
+    let avoid_hung = |server: &mut Command| _ = server.envs(hung_variables.iter().map(|name| (name, mounts::NO_DIRECTORY)));
+    let spec = Box::new(spec);
+    match dir {
+        Ok(dir) => run(&cli, "qd", dir.path(), &TemporarySession::Tool(spec), avoid_hung),
+        Err(notice) => {
+            let kind = TemporarySession::UnrecordedTool { spec, notice };
+            run_at(&cli, "qd", &Storage::without_directory(), &kind, avoid_hung)
+        }
+    }
 }
 
-/// Creates a private directory in `preferred`, or elsewhere if that is full or read-only.
+/// The place of a temporary server's socket and files.
+#[derive(Clone)]
+enum Storage {
+    Directory(PathBuf),
+    /// It stores nothing, and listens on the abstract socket with this name.
+    SocketOnly(String),
+}
+
+impl Storage {
+    fn without_directory() -> Self {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self::SocketOnly(format!("qd-tool-{}-{}", std::process::id(), now.as_nanos()))
+    }
+
+    /// Parses the result of [`Storage::as_path`]. A private directory is absolute, and the name of a socket is not.
+    fn from_path(path: PathBuf) -> Self {
+        if path.is_absolute() {
+            Self::Directory(path)
+        } else {
+            Self::SocketOnly(path.to_string_lossy().into_owned())
+        }
+    }
+
+    fn as_path(&self) -> &Path {
+        match self {
+            Self::Directory(dir) => dir,
+            Self::SocketOnly(name) => Path::new(name),
+        }
+    }
+
+    fn sockets(&self) -> Result<SocketDir, Failure> {
+        match self {
+            Self::Directory(dir) => sockets(dir),
+            Self::SocketOnly(_) => Ok(SocketDir::unavailable()),
+        }
+    }
+
+    fn remove(&self) {
+        if let Self::Directory(dir) = self {
+            let _removed = fs::remove_dir_all(dir);
+        }
+    }
+}
+
+/// Creates a private directory in `preferred`, or elsewhere if that is full, read-only or hung.
 pub(crate) fn private_dir(prefix: &str, preferred: PathBuf) -> Result<TempDir, Failure> {
     let create = |base: &Path| -> io::Result<TempDir> {
+        mounts::check(base)?;
         let private = Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new()
             .prefix(prefix)
             .permissions(private)
             .tempdir_in(base)?;
-        tempfile::tempfile_in(dir.path())?.write_all(b"\n")?;
+        // The server needs a few inodes and blocks, of which a nearly full file system may have just one.
+        let write_file = |_| tempfile::tempfile_in(dir.path()).and_then(|mut file| file.write_all(b"\n").map(|()| file));
+        (0..MIN_FILES).map(write_file).collect::<io::Result<Vec<_>>>()?;
         Ok(dir)
     };
     let is_usable =
@@ -123,6 +194,16 @@ pub(crate) fn run(
     kind: &TemporarySession,
     configure: impl FnOnce(&mut Command),
 ) -> Result<(), Failure> {
+    run_at(cli, name, &Storage::Directory(dir.to_owned()), kind, configure)
+}
+
+fn run_at(
+    cli: &Cli,
+    name: &str,
+    storage: &Storage,
+    kind: &TemporarySession,
+    configure: impl FnOnce(&mut Command),
+) -> Result<(), Failure> {
     crate::ensure_descriptors();
     let mut cli = cli.clone();
     cli.session = Some(name.to_owned());
@@ -138,9 +219,12 @@ pub(crate) fn run(
     let mut server = command.spawn().context("cannot start the view's server")?;
     // Closes this process's copy of the server's end.
     drop(command);
-    let shown = open(&lifeline, dir, kind).and_then(|()| {
-        let sockets = sockets(dir)?;
-        let stream = sockets.connect(name)?;
+    let shown = open(&lifeline, storage, kind).and_then(|()| {
+        let sockets = storage.sockets()?;
+        let stream = match storage {
+            Storage::Directory(_) => sockets.connect(name)?,
+            Storage::SocketOnly(socket) => Claim::connect_without_file(socket, server.id())?,
+        };
         Attachment::new(SessionLocation::Local(sockets), name.to_owned()).run_temporary(&cli, stream)
     });
     // Tells the server that the terminal has been restored.
@@ -154,9 +238,9 @@ pub(crate) fn run(
 }
 
 /// Sends the server its session, and waits until that is open.
-fn open(mut lifeline: &UnixStream, dir: &Path, kind: &TemporarySession) -> Result<(), Failure> {
+fn open(mut lifeline: &UnixStream, storage: &Storage, kind: &TemporarySession) -> Result<(), Failure> {
     const FAILED: &str = "the view's server did not start";
-    writeln!(lifeline, "{}", serde_json::to_string(&(dir, kind))?).context(FAILED)?;
+    writeln!(lifeline, "{}", serde_json::to_string(&(storage.as_path(), kind))?).context(FAILED)?;
     let error: Option<String> = serde_json::from_str(&read_line(lifeline)).map_err(|_| Failure::failed(FAILED))?;
     error.map_or(Ok(()), |error| Err(Failure::failed(error)))
 }
@@ -192,8 +276,9 @@ fn run_server(cli: &Cli) -> Result<(), Failure> {
     let internal = || serve::internal_command(SERVER_COMMAND);
     let name = cli.session.clone().ok_or_else(internal)?;
     let lifeline = UnixStream::from(serve::inherit_fd("lifeline", rustix::stdio::stdin())?);
-    let (dir, kind): (PathBuf, TemporarySession) =
+    let (path, kind): (PathBuf, TemporarySession) =
         serde_json::from_str(&read_line(&lifeline)).map_err(|_| internal())?;
+    let storage = Storage::from_path(path);
     let tty = File::from(serve::inherit_fd("terminal", rustix::stdio::stdout())?);
     let (size, settings) = (
         qd_client::terminal_size(rustix::stdio::stdout()),
@@ -207,12 +292,22 @@ fn run_server(cli: &Cli) -> Result<(), Failure> {
         let cwd = serve::daemonize()?;
         // Until the session handles the signal, it must not skip the removal below.
         signal_hook::flag::register(SIGTERM, Arc::default())?;
-        let (watched, own_dir) = (lifeline.try_clone()?, dir.clone());
-        let watch = move || stop_with_client(watched, terminal, &own_dir, client_alive);
-        std::thread::Builder::new().name("qd-lifeline".into()).spawn(watch)?;
-        let (sockets, state_dir) = (sockets(&dir)?, state_base(&dir).join("quarterdeck"));
-        serve::install_log(&state_dir, &name);
-        let claim = sockets.claim_files(&name)?;
+        let (watched, own_storage) = (lifeline.try_clone()?, storage.clone());
+        let watch = move || stop_with_client(watched, terminal, &own_storage, client_alive);
+        let thread = std::thread::Builder::new().name("qd-lifeline".into());
+        thread.spawn(watch).context("cannot start a thread")?;
+        let sockets = storage.sockets()?;
+        let (state_dir, claim) = match &storage {
+            Storage::Directory(dir) => {
+                let state_dir = state_base(dir).join("quarterdeck");
+                serve::install_log(&state_dir, &name);
+                (state_dir, sockets.claim_files(&name)?)
+            }
+            Storage::SocketOnly(socket) => {
+                let client = qd_os::socket::peer_pid(&lifeline).ok_or_else(internal)?;
+                (mounts::NO_DIRECTORY.into(), Claim::without_file(socket, client)?)
+            }
+        };
         let options = Options {
             name,
             sockets,
@@ -231,7 +326,7 @@ fn run_server(cli: &Cli) -> Result<(), Failure> {
     };
     let served = serve().inspect_err(|failure| respond(Some(failure.to_string())));
     let _disconnected = client_gone.recv_timeout(STOP_TIMEOUT);
-    let _removed = fs::remove_dir_all(&dir);
+    storage.remove();
     served
 }
 
@@ -240,7 +335,7 @@ fn run_server(cli: &Cli) -> Result<(), Failure> {
 fn stop_with_client(
     mut lifeline: UnixStream,
     terminal: Option<SavedTerminal>,
-    dir: &Path,
+    storage: &Storage,
     client_alive: mpsc::Sender<()>,
 ) {
     let was_killed = lifeline.read_exact(&mut [0]).is_err();
@@ -253,6 +348,6 @@ fn stop_with_client(
         let _unsent = signal_hook::low_level::raise(SIGTERM);
         std::thread::sleep(STOP_INTERVAL);
     }
-    let _removed = fs::remove_dir_all(dir);
+    storage.remove();
     signal_hook::low_level::exit(1)
 }

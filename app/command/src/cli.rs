@@ -1,12 +1,12 @@
 //! The global flags, and the parsers of flags that many commands have. The doc comments of [`Cli`] become the help.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Once, time::Duration};
 
 use clap::Parser;
 use qd_core::{UnitError, parse_duration};
 use qd_pane::Fronts;
 
-use crate::{pane::Launcher, session};
+use crate::{output::print_stderr, pane::Launcher, session};
 
 /// An operations console for the terminal: shells and engines in a session that outlives the connection.
 ///
@@ -48,6 +48,22 @@ impl Cli {
     /// Returns the path of the configuration file, which may not exist.
     pub fn config_file(&self) -> PathBuf {
         self.config.clone().unwrap_or_else(|| session::paths().config_file())
+    }
+
+    /// Loads the configuration. If its mount hangs, reports that once and returns the defaults.
+    pub fn load_config(&self) -> qd_config::LoadedConfig {
+        static REPORTED: Once = Once::new();
+        let file = self.config_file();
+        let Err(error) = qd_os::mounts::check(&file) else {
+            return qd_config::load(&file);
+        };
+        let file = file.to_string_lossy();
+        REPORTED.call_once(|| {
+            print_stderr(&format!(
+                "cannot read {file}: {error}; using the default settings and only the built-in rules of redaction"
+            ));
+        });
+        qd_config::parse("", &file)
     }
 
     /// Returns the session that `--session` names, or else the one that this command runs in.

@@ -34,7 +34,10 @@ impl FilterArgs {
     pub fn texts(&self) -> Result<Vec<String>, Failure> {
         let mut all = self.filter.clone();
         if let Some(name) = &self.view {
-            all.push(qd_config::saved_view(&session::paths().state_dir, name).map_err(Failure::failed)?);
+            let state_dir = session::paths().state_dir;
+            let unreadable = |error| Failure::failed(format!("cannot read the view {name}: {error}"));
+            qd_os::mounts::check(&state_dir).map_err(unreadable)?;
+            all.push(qd_config::saved_view(&state_dir, name).map_err(Failure::failed)?);
         }
         Ok(all)
     }

@@ -8,6 +8,8 @@ use qd_tty::Size;
 use crate::{Cli, Failure, control, session};
 
 const NO_TOOLS: &str = "full-screen views are unsupported in this program";
+/// The processes and threads of a tool's client, server, recorder and engine.
+const TOOL_TASKS: u64 = 14;
 
 /// Starts and attaches to sessions. The program supplies it, so that fronts do not depend on the server or the client.
 pub trait Launcher: std::fmt::Debug + Sync {
@@ -104,6 +106,11 @@ pub fn open(
     }
     crate::action::run(&cli, open_action(&session, kind, settings, name, direction))?;
     launcher.map_or(Ok(()), |launcher| launcher.attach(&cli))
+}
+
+/// Returns the limit that leaves too few processes and threads for [`open_tool`], if there is one.
+pub fn tool_shortage() -> Option<qd_os::tasks::TaskShortage> {
+    qd_os::tasks::fewer_than(TOOL_TASKS)
 }
 
 /// Shows one view full screen on this terminal until `q`, and leaves nothing running. Fails with the view's error if it

@@ -10,14 +10,25 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{Failure, ResultExt};
 
-/// Starts an async runtime whose threads have this name.
+/// Starts an async runtime whose threads have this name. It has fewer workers if the system allows no more.
 pub fn runtime(name: &str, workers: usize) -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .thread_name(name)
-        .enable_all()
-        .build()
-        .context("cannot start the async runtime")
+    const FAILED: &str = "cannot start the async runtime";
+    let workers = match qd_os::tasks::fewer_than(workers as u64) {
+        Some(shortage) if shortage.spare == 0 => return Err(Failure::failed(format!("{FAILED}: {shortage}"))),
+        Some(shortage) => shortage.spare as usize,
+        None => workers,
+    };
+    let build = || {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(workers)
+            .thread_name(name)
+            .enable_all()
+            .build()
+    };
+    // tokio panics when the system refuses its first thread.
+    std::panic::catch_unwind(build)
+        .unwrap_or_else(|panic| Err(io::Error::other(qd_pane::panic_message(&*panic))))
+        .context(FAILED)
 }
 
 /// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.

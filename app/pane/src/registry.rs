@@ -46,6 +46,9 @@ extension! {
     }
 }
 
+/// With fewer processes and threads left, the runtime and one engine would take those that a shell needs for a command.
+const MIN_ENGINE_TASKS: u64 = 8;
+
 /// Whether the `test` kind, which crashes on request, is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TestKinds {
@@ -274,6 +277,11 @@ impl PaneRegistry {
     fn engines(&self) -> Result<&Engines, Refused> {
         if let Some(e) = self.engines.get() {
             return Ok(e);
+        }
+        if let Some(shortage) = qd_os::tasks::fewer_than(MIN_ENGINE_TASKS) {
+            return Err(Refused(format!(
+                "cannot start the engines: {shortage}, which are left to the shells"
+            )));
         }
         let build = || {
             tokio::runtime::Builder::new_multi_thread()

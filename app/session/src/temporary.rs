@@ -16,10 +16,30 @@ pub enum TemporarySession {
     Tool(Box<PaneSpec>),
     /// A console with the layout of the options. It also ends with its first pane.
     Console,
+    /// A tool that stores nothing.
+    UnrecordedTool {
+        /// Its view.
+        spec: Box<PaneSpec>,
+        /// The message that gives the user the reason.
+        notice: String,
+    },
+}
+
+impl TemporarySession {
+    /// Returns why nothing is recorded, if that is so.
+    pub(crate) fn notice(&self) -> Option<&str> {
+        match self {
+            Self::UnrecordedTool { notice, .. } => Some(notice),
+            Self::Tool(_) | Self::Console => None,
+        }
+    }
 }
 
 /// Turns off the parts of a configuration that are meant for lasting sessions.
-pub(crate) fn restrict(config: &mut Config) {
+pub(crate) fn restrict(config: &mut Config, kind: &TemporarySession) {
+    if kind.notice().is_some() {
+        config.recorder = Toggle::Off;
+    }
     config.serialize = Toggle::Off;
     config.recorder_bytes = config.recorder_bytes.min(MAX_RECORDING_BYTES);
     config.default_cwd = None;

@@ -13,19 +13,22 @@ use std::{
 
 use qd_config::Paths;
 use qd_os::{
+    mounts,
     process::{Field, Stat},
     socket::{PinnedSocket, pinned_by},
 };
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use crate::processes::Process;
+
 /// Returns the directories for sockets, the preferred one first. All but the first are the same in every login.
 pub(crate) fn candidate_dirs(paths: &Paths) -> Vec<PathBuf> {
     let plain = format!("quarterdeck-{}", geteuid().as_raw());
-    let state = resolved(&paths.state_dir);
     let home = qd_config::account_home().or_else(std::env::home_dir);
-    let name = if home.is_some_and(|home| resolved(&home.join(".local/state/quarterdeck")) == state) {
+    let name = if home.is_some_and(|home| is_same_path(&home.join(".local/state/quarterdeck"), &paths.state_dir)) {
         plain.clone()
     } else {
+        let state = resolved(&paths.state_dir);
         format!("{plain}-{:08x}", crc32c::crc32c(state.as_os_str().as_bytes()))
     };
     let login = Some(paths.runtime_dir.clone()).filter(|dir| *dir != Path::new("/tmp").join(plain));
@@ -40,16 +43,22 @@ pub fn durable_dir(state_dir: &Path) -> PathBuf {
     state_dir.join(format!("run-{:08x}", crc32c::crc32c(&host)))
 }
 
-/// Resolves links in the part of `path` that exists.
+/// Compares two paths, and touches them only if they are spelt differently.
+fn is_same_path(one: &Path, other: &Path) -> bool {
+    one == other || resolved(one) == resolved(other)
+}
+
+/// Resolves links in the part of `path` that exists, unless its mount hangs.
 fn resolved(path: &Path) -> PathBuf {
     let resolve = |base: &Path| Some(base.canonicalize().ok()?.join(path.strip_prefix(base).ok()?));
-    let full = path.ancestors().find_map(resolve);
+    let full = mounts::responds(path).then(|| path.ancestors().find_map(resolve)).flatten();
     full.as_deref().unwrap_or(path).components().collect()
 }
 
 /// Returns whether only this user can have put something into `dir`.
 pub(crate) fn is_private(dir: &Path) -> bool {
-    fs::symlink_metadata(dir).is_ok_and(|m| m.is_dir() && m.uid() == geteuid().as_raw() && m.mode() & 0o077 == 0)
+    let is_closed = |m: fs::Metadata| m.is_dir() && m.uid() == geteuid().as_raw() && m.mode() & 0o077 == 0;
+    mounts::responds(dir) && fs::symlink_metadata(dir).is_ok_and(is_closed)
 }
 
 /// Lists the `NAME.sock` files of a directory. Links are left out.
@@ -77,6 +86,14 @@ pub(crate) fn is_session(socket: &PinnedSocket) -> bool {
     socket.directory.starts_with("quarterdeck") || socket.directory.starts_with("run-")
 }
 
+/// A holder or server, with the session's socket that it pins.
+#[derive(Debug)]
+pub(crate) struct SocketOwner {
+    pub(crate) process: Process,
+    pub(crate) is_holder: bool,
+    pub(crate) socket: PinnedSocket,
+}
+
 /// The sockets of a user's processes, each with its name. Some may be dead by the time they are used.
 #[derive(Debug, Default)]
 pub(crate) struct Discovered {
@@ -86,6 +103,8 @@ pub(crate) struct Discovered {
     pub(crate) holders: Vec<(String, PathBuf)>,
     /// The names of sessions by the process ID of their holder.
     pub(crate) names_by_holder: BTreeMap<u32, String>,
+    /// The processes behind `sessions` and `holders`, as far as they can be inspected.
+    pub(crate) owners: Vec<SocketOwner>,
     /// Engines' control sockets, by directory and name.
     pub(crate) engines: BTreeMap<(String, String), PathBuf>,
     /// Whether a session's process pins no socket, as in the first release.
@@ -99,9 +118,9 @@ impl Discovered {
     pub(crate) fn scan(paths: &Paths) -> Self {
         let mut found = Self::default();
         let dirs = candidate_dirs(paths);
-        let state = resolved(&paths.state_dir);
         let mut holders = Vec::new();
-        for pid in qd_processes() {
+        for process in qd_processes().filter_map(Process::from_pid) {
+            let pid = process.pid;
             let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let words: Vec<&[u8]> = command.split(|b| *b == 0).take(3).collect();
             // The sockets of a tool or the demo are private to it.
@@ -120,7 +139,7 @@ impl Discovered {
                 }
             };
             let same_login = theirs.runtime_dir == paths.runtime_dir && candidate_dirs(&theirs).first() == dirs.first();
-            if !(same_login || theirs.state_dir == paths.state_dir || resolved(&theirs.state_dir) == state)
+            if !(same_login || is_same_path(&theirs.state_dir, &paths.state_dir))
                 || !shares_directory(pid, &theirs.state_dir)
             {
                 continue;
@@ -129,13 +148,18 @@ impl Discovered {
                 pinned_by(pid).unwrap_or_default().into_iter().partition(is_session);
             // A server that had to bind again still pins its first socket.
             match sessions.into_iter().max_by_key(|s| s.bound_at) {
-                Some(socket) if is_holder => holders.push((pid, socket)),
+                Some(socket) if is_holder => holders.push((process, socket)),
                 Some(socket) => {
                     let holder = is_server.then(|| Stat::read(pid)?.get::<u32>(Field::Parent)).flatten();
                     found
                         .names_by_holder
                         .extend(holder.map(|holder| (holder, socket.name.clone())));
-                    found.sessions.push((socket.name, socket.proc_path));
+                    found.sessions.push((socket.name.clone(), socket.proc_path.clone()));
+                    found.owners.extend(is_server.then_some(SocketOwner {
+                        process,
+                        is_holder: false,
+                        socket,
+                    }));
                 }
                 // The first release pins nothing.
                 None if is_server || is_holder => {
@@ -147,9 +171,14 @@ impl Discovered {
             let engines = engines.into_iter().map(|s| ((s.directory, s.name), s.proc_path));
             found.engines.extend(engines);
         }
-        for (pid, socket) in holders {
-            if *found.names_by_holder.entry(pid).or_insert_with(|| socket.name.clone()) == socket.name {
-                found.holders.push((socket.name, socket.proc_path));
+        for (process, socket) in holders {
+            if *found.names_by_holder.entry(process.pid).or_insert_with(|| socket.name.clone()) == socket.name {
+                found.holders.push((socket.name.clone(), socket.proc_path.clone()));
+                found.owners.push(SocketOwner {
+                    process,
+                    is_holder: true,
+                    socket,
+                });
             }
         }
         for dir in dirs.iter().filter(|dir| is_private(dir)) {
@@ -197,8 +226,16 @@ fn qd_processes() -> impl Iterator<Item = u32> {
         // Another user chooses the name, environment and descriptors of a set-uid program, so the real uid must match too.
         let status = fs::read_to_string(entry.path().join("status")).ok()?;
         let uids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
-        uids.split_whitespace().all(|id| id.parse() == Ok(uid)).then_some(pid)
+        (uids.split_whitespace().all(|id| id.parse() == Ok(uid)) && !is_killed(&status)).then_some(pid)
     })
+}
+
+/// Returns whether `/proc/PID/status` shows a pending SIGKILL. Such a process keeps its sockets for as long as a thread
+/// is blocked in the kernel, but never serves them again.
+fn is_killed(status: &str) -> bool {
+    let pending = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
+    let mask = pending.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (Signal::KILL.as_raw() - 1)) != 0)
 }
 
 /// Reads a process's name, with its newline, in one system call.

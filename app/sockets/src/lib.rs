@@ -3,7 +3,10 @@
 //! The module `discovery` finds sessions whose files are elsewhere or were removed.
 
 mod discovery;
+mod processes;
 mod renamed;
+mod stuck;
+mod unnamed;
 
 use std::{
     collections::BTreeSet,
@@ -18,17 +21,26 @@ use std::{
 };
 
 use qd_config::Paths;
-use qd_os::socket::{SocketPin, is_same_file, pinned_by};
+use qd_os::{
+    mounts,
+    socket::{SocketPin, is_same_file, pinned_by},
+};
 use qd_proto::{ClientMsg, Hello, ProtoError, Purpose, ServerMsg};
-use rustix::fs::{Access, FlockOperation, flock};
+use rustix::{
+    fs::{Access, FlockOperation, flock},
+    net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
+};
 
 pub use discovery::durable_dir;
 use discovery::{Discovered, candidate_dirs, is_session, sockets_in, subdirectories};
 pub use renamed::SocketId;
 use renamed::links_to;
+pub use stuck::SessionEnd;
 
 /// How long a server is given to restore its socket file after a signal.
 const RESTORE_WAIT: Duration = Duration::from_millis(150);
+/// How long a client waits for room in a server's queue of connections, which a stuck server never empties.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest session name, in bytes: with the directory it must fit a socket address (108 bytes).
 pub const MAX_NAME: usize = 48;
@@ -116,6 +128,8 @@ pub struct Claim {
     pub pin: Option<SocketPin>,
     socket: PathBuf,
     lock_path: PathBuf,
+    /// The only process that may connect to a socket without a file.
+    only_client: Option<u32>,
 }
 
 impl Drop for Claim {
@@ -125,9 +139,9 @@ impl Drop for Claim {
 }
 
 impl Claim {
-    /// Returns whether the socket's file is in place.
+    /// Returns whether the socket's file is in place, or it needs none.
     pub fn is_linked(&self) -> bool {
-        self.pin.as_ref().is_some_and(|pin| pin.is_at(&self.socket))
+        self.only_client.is_some() || self.pin.as_ref().is_some_and(|pin| pin.is_at(&self.socket))
     }
 
     /// Removes those of the claim's files that no other server has replaced.
@@ -226,8 +240,9 @@ impl SocketDir {
     #[must_use]
     pub fn for_user(paths: &Paths) -> Self {
         let dirs = candidate_dirs(paths);
-        let usable = dirs.iter().find(|dir| Self::open_writable(dir).is_ok());
-        Self::at(usable.or(dirs.last()).unwrap_or(&paths.state_dir), paths)
+        let usable = dirs.iter().find(|dir| Self::open_for_sessions(dir).is_ok());
+        let dir = usable.or_else(|| dirs.iter().rfind(|dir| mounts::responds(dir)));
+        Self::at(dir.map_or(Path::new(mounts::NO_DIRECTORY), PathBuf::as_path), paths)
     }
 
     /// As [`SocketDir::for_user`] for a directory that was opened earlier and may have been removed since.
@@ -239,14 +254,17 @@ impl SocketDir {
         }
     }
 
-    fn open_writable(dir: &Path) -> Result<(), SocketError> {
-        Self::open(dir)?;
+    /// Like [`SocketDir::open`], but also fails if the directory hangs or has no room for a socket.
+    pub fn open_for_sessions(dir: &Path) -> Result<Self, SocketError> {
+        mounts::check(dir).map_err(io_at("cannot open", dir))?;
+        let opened = Self::open(dir)?;
         // A socket and its lock file need two inodes and no blocks.
         let writable = rustix::fs::access(dir, Access::WRITE_OK).and_then(|()| match rustix::fs::statvfs(dir)? {
             fs if fs.f_files > 0 && fs.f_favail < 2 => Err(rustix::io::Errno::NOSPC),
             _ => Ok(()),
         });
-        writable.map_err(|e| io_at("cannot create a socket in", dir)(e.into()))
+        writable.map_err(|e| io_at("cannot create a socket in", dir)(e.into()))?;
+        Ok(opened)
     }
 
     /// Opens the directory again after its removal, or a fallback. `XDG_RUNTIME_DIR` itself is left for the system to create.
@@ -254,7 +272,8 @@ impl SocketDir {
         let Some(paths) = &self.paths else {
             return Self::open(&self.dir);
         };
-        let usable = |dir: &PathBuf| dir.parent().is_some_and(Path::is_dir) && Self::open_writable(dir).is_ok();
+        let has_parent = |dir: &Path| mounts::responds(dir) && dir.parent().is_some_and(Path::is_dir);
+        let usable = |dir: &PathBuf| has_parent(dir) && Self::open_for_sessions(dir).is_ok();
         let dir = candidate_dirs(paths)
             .into_iter()
             .find(usable)
@@ -384,6 +403,7 @@ impl SocketDir {
                 pin: Some(SocketPin::open(&socket).map_err(io_at("cannot open", &socket))?),
                 socket,
                 lock_path,
+                only_client: None,
             });
         }
     }
@@ -401,6 +421,7 @@ impl SocketDir {
                 .and_then(|s| SocketPin::open(&s.proc_path).ok()),
             socket: self.socket(name),
             lock_path: self.lock_path(name),
+            only_client: None,
         };
         claim.pin_file();
         claim
@@ -414,7 +435,7 @@ impl SocketDir {
         let connected = if self.paths.is_some() && self.renamed_to(name).is_some() {
             Err(io::ErrorKind::NotFound.into())
         } else {
-            UnixStream::connect(&path)
+            connect_path(&path)
         };
         match connected {
             Ok(stream) => return Ok(stream),
@@ -452,12 +473,12 @@ impl SocketDir {
             if out.contains(&name) {
                 continue;
             }
-            match UnixStream::connect(&path) {
-                Ok(_) => out.push(name),
+            match connect_path(&path) {
+                connected if is_listening(&connected) => out.push(name),
                 Err(e) if e.kind() == io::ErrorKind::ConnectionRefused && path == self.socket(&name) => {
                     self.sweep(&name)
                 }
-                Err(_) => {}
+                _ => {}
             }
         }
         out.sort();
@@ -491,7 +512,22 @@ impl SocketDir {
 /// Connects to the first socket of this name that accepts.
 fn connect_to(name: &str, sockets: Vec<(String, PathBuf)>) -> Option<UnixStream> {
     let mut named = sockets.into_iter().filter(|(other, _)| other == name);
-    named.find_map(|(_, path)| UnixStream::connect(path).ok())
+    named.find_map(|(_, path)| connect_path(&path).ok())
+}
+
+/// Connects to a socket. Fails with [`io::ErrorKind::WouldBlock`] if its queue of connections stays full.
+fn connect_path(path: &Path) -> io::Result<UnixStream> {
+    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let (stream, address) = (UnixStream::from(socket), SocketAddrUnix::new(path)?);
+    stream.set_write_timeout(Some(CONNECT_TIMEOUT))?;
+    rustix::io::retry_on_intr(|| rustix::net::connect(&stream, &address))?;
+    stream.set_write_timeout(None)?;
+    Ok(stream)
+}
+
+/// Returns whether the result of [`connect_path`] shows a server, which may be stuck.
+fn is_listening(connected: &io::Result<UnixStream>) -> bool {
+    connected.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
 /// Performs the handshake on a new connection. Fails when the peer is not a server of this protocol version.

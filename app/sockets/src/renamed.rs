@@ -23,7 +23,7 @@ pub struct SocketId {
 }
 
 impl SocketId {
-    fn from_path(path: &Path) -> Option<Self> {
+    pub(crate) fn from_path(path: &Path) -> Option<Self> {
         let file = path.metadata().ok()?;
         Some(Self {
             inode: file.ino(),

@@ -238,7 +238,10 @@ pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
     let stream = match dir.connect(name) {
         Ok(s) => s,
         Err(SocketError::Missing(_)) if a.create || a.restore => {
-            connect::launch_and_connect(cli, &dir, name, a.restore)?
+            let startup = connect::launch_for_attach(cli, &dir, name, a.restore)?;
+            let stream = startup.connect()?;
+            startup.await_accept(&stream)?;
+            stream
         }
         Err(e) => return Err(Failure::new(EXIT_NO_SESSION, Failure::from_error(&e).text)),
     };
@@ -246,10 +249,12 @@ pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
     let failed = |e: std::io::Error| Failure::failed(format!("session socket error: {e}"));
     let mut to_session = stream.try_clone().map_err(failed)?;
     // The process exits without joining this thread once the session closes the socket.
-    std::thread::spawn(move || {
+    let forward_input = move || {
         let _ = copy(&mut std::io::stdin().lock(), &mut to_session);
         let _ = to_session.shutdown(Shutdown::Both);
-    });
+    };
+    let started = std::thread::Builder::new().spawn(forward_input);
+    started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
     copy(&mut &stream, &mut std::io::stdout().lock()).map_err(failed)
 }
 
@@ -271,7 +276,7 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> std::io::Result<()> {
 
 /// Sends the session this connection's variables, such as the agent and display that ssh forwards.
 fn send_environment(cli: &Cli, dir: &SocketDir, name: &str) {
-    let config = qd_config::load(&cli.config_file()).config;
+    let config = cli.load_config().config;
     let env = crate::attach::current_values(config.update_environment).collect();
     let _ = dir.ask(name, Purpose::Environment(env));
 }

@@ -57,9 +57,9 @@ impl Listeners {
 
     fn next_connection(&self) -> io::Result<Option<UnixStream>> {
         for claim in self.all() {
-            match claim.listener.accept() {
+            match claim.accept() {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                other => return other.map(|(stream, _)| Some(stream)),
+                other => return other,
             }
         }
         Ok(None)

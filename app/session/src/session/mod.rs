@@ -146,6 +146,7 @@ impl Session {
         let (event_loop, mut chrome) = (EventLoop::new()?, Chrome::new());
         let mut settings = Settings::load(fronts, options, &mut chrome).ok_or(ServeError::Theme)?;
         if let Some(kind) = temporary {
+            kind.notice().inspect(|notice| chrome.report(Level::Warn, notice));
             settings.set_temporary(kind);
         }
         let size = settings.options().detached.unwrap_or(Size::new(80, 24));

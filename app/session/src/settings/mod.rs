@@ -123,15 +123,15 @@ impl Settings {
         let is_valid = !loaded.has_errors();
         self.plugins = plugin_config(self.fronts, &loaded, self.options.cwd.clone());
         (self.hints, self.config, self.keymap) = (loaded.config.hints, loaded.config, loaded.keymap);
-        if self.is_temporary() {
-            temporary::restrict(&mut self.config);
+        if let Some(kind) = &self.temporary {
+            temporary::restrict(&mut self.config, kind);
         }
         is_valid
     }
 
     pub(crate) fn set_temporary(&mut self, kind: TemporarySession) {
+        temporary::restrict(&mut self.config, &kind);
         self.temporary = Some(kind);
-        temporary::restrict(&mut self.config);
     }
 
     pub(crate) fn is_temporary(&self) -> bool {
@@ -141,7 +141,7 @@ impl Settings {
     /// Returns the view that this session shows as a tool.
     pub(crate) fn tool(&self) -> Option<&PaneSpec> {
         match self.temporary.as_ref()? {
-            TemporarySession::Tool(spec) => Some(&**spec),
+            TemporarySession::Tool(spec) | TemporarySession::UnrecordedTool { spec, .. } => Some(&**spec),
             TemporarySession::Console => None,
         }
     }

@@ -7,6 +7,7 @@ mod past;
 pub(crate) mod report;
 mod sampling;
 pub(crate) mod session;
+mod simple_top;
 mod text;
 mod top;
 

@@ -36,7 +36,7 @@ fn prepare(cli: &Cli, outer: &HostArgs, noun: &str) -> Result<Redaction, Failure
             "--json, --filter, --view, --sort and --tree are unsupported for {noun}"
         )));
     }
-    let config = qd_config::load(&cli.config_file()).config;
+    let config = cli.load_config().config;
     let rules = Redaction::with(config.redact.iter().map(String::as_str)).map_err(Failure::failed)?;
     // The collectors of evidence use the installed rules.
     rules.redactor().install();

@@ -218,6 +218,11 @@ pub(super) fn observe(duration: Duration) -> Examination {
     )
 }
 
+/// Returns the state of the machine each second, as this process sees it.
+pub(super) fn watch() -> impl Iterator<Item = HostState> {
+    LocalSampling::new(None).map(|(state, _)| state)
+}
+
 /// Samples as [`observe`] does, and waits up to ten seconds for the changes.
 pub(super) fn observe_changes(duration: Duration, config: ChangeConfig) -> Examination {
     let is_longer_than_pane = config.period > ChangeConfig::default().period + duration + EXTENDED_TIME;

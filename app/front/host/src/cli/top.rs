@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use qd_command::{Cli, Failure, output, pane, time::TimeArgs};
 use qd_host_tables::{Sort, Table, TableKind};
 
-use super::{OVERVIEW_WIDTH, RATE_INTERVAL, args::TableArgs, query, sampling, text};
+use super::{OVERVIEW_WIDTH, RATE_INTERVAL, args::TableArgs, query, sampling, simple_top, text};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "As with top, -p PID and -u USER select processes. So does a name: qd top nginx")]
@@ -40,11 +40,15 @@ pub(super) fn run(cli: &Cli, args: &TopArgs) -> Result<(), Failure> {
         };
         flags.filter.filter.extend(query.sort.iter().map(key));
         let filter = flags.filter.compile(&TableKind::Processes.schema())?;
-        return pane::open_tool(
-            cli,
-            "host",
-            &[("view", Some("processes".to_owned())), pane::filter_setting(&filter)],
-        );
+        let settings = [("view", Some("processes".to_owned())), pane::filter_setting(&filter)];
+        let reason = match pane::tool_shortage() {
+            Some(shortage) => shortage.to_string(),
+            None => match pane::open_tool(cli, "host", &settings) {
+                Ok(()) => return Ok(()),
+                Err(failure) => failure.text,
+            },
+        };
+        return simple_top::run(&query, &reason);
     }
     query.limit = args.limit.filter(|_| !args.batch);
     for refresh in 0..args.limit.filter(|_| args.batch).unwrap_or(1) {

@@ -24,7 +24,7 @@ pub(super) const EXIT_INCOMPLETE: u8 = 3;
 
 /// Returns the `logs` option of the configuration, and warns if it may be invalid.
 fn log_config(cli: &Cli) -> qd_config::LogConfig {
-    let loaded = qd_config::load(&cli.config_file());
+    let loaded = cli.load_config();
     if loaded.source.contains("logs") && loaded.has_errors() {
         print_stderr("the configuration has errors, so its log settings may not apply: run `qd setup --check`");
     }

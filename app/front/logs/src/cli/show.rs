@@ -15,7 +15,7 @@ use std::{
 use qd_command::{
     Cli, Failure, ResultExt,
     output::{self, print_stderr},
-    pane::{list_setting, open_tool},
+    pane::{list_setting, open_tool, tool_shortage},
     time::TimeArg,
 };
 use qd_logs_view::Pattern;
@@ -48,6 +48,14 @@ pub(super) fn tail(cli: &Cli, mut args: ShowArgs) -> Result<(), Failure> {
 pub(super) fn run(cli: &Cli, mut args: ShowArgs) -> Result<(), Failure> {
     let wants_text = args.no_pager || args.json || args.output.is_some() || args.tail.is_some() && !args.follow;
     let is_full_screen = !wants_text && io::stdout().is_terminal() && File::open("/dev/tty").is_ok();
+    let shortage = is_full_screen.then(tool_shortage).flatten();
+    if let Some(shortage) = shortage {
+        print_stderr(&format!(
+            "printing up to {PAGER_END_TAIL} entries, because the viewer cannot start: {shortage}"
+        ));
+        args.pager_end = true;
+    }
+    let is_full_screen = is_full_screen && shortage.is_none();
     if args.kernel {
         return show_kernel(cli, &args, is_full_screen);
     }

@@ -193,7 +193,7 @@ fn measure(cli: &Cli, args: &TrafficArgs) -> Result<(), Failure> {
         return Err(Failure::usage("invalid --duration: expected 1s to 1h"));
     }
     let mut redactor = Redactor::default();
-    for rule in &qd_config::load(&cli.config_file()).config.redact {
+    for rule in &cli.load_config().config.redact {
         redactor
             .add_rule(rule)
             .map_err(|error| Failure::failed(format!("invalid `redact` rule: {error}")))?;
