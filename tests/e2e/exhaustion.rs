@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use rustix::{
-    process::{Pid, Resource, Rlimit, getrlimit, prlimit},
+    process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit},
     thread::{CapabilitySet, remove_capability_from_bounding_set},
 };
 
@@ -61,6 +61,20 @@ fn a_session_starts_without_home_and_runtime_directory() {
         .fold(House::new(), |house, name| house.env(name, &absent));
     start(&house);
     assert_eq!(house.list("list-tabs").len(), 5, "the default layout");
+}
+
+#[test]
+fn a_stopped_session_is_killed_in_order() {
+    let house = House::new();
+    start(&house);
+    let server = Pid::from_raw(house.server_pid("work")).unwrap();
+    for process in [house.holder("work"), server] {
+        kill_process(process, Signal::STOP).unwrap();
+    }
+    let killed = house.run(&["kill", "work"]);
+    assert!(killed.status.success() && killed.stderr.is_empty(), "{killed:?}");
+    assert!(house.log("work").contains("ended from the command line"));
+    start(&house);
 }
 
 fn limit_descriptors(pid: Pid, current: Option<u64>) {

@@ -241,7 +241,9 @@ impl Launcher for LocalLauncher {
         let dir = sockets();
         match dir.connect(name) {
             Ok(_) => Ok(()),
-            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background(), StartMethod::Exec)?.await_response(),
+            Err(SocketError::Missing(_)) => {
+                launch(cli, &dir, name, &in_background(), StartMethod::Exec)?.await_response()
+            }
             Err(e) => Err(Failure::from_error(&e)),
         }
     }
@@ -378,7 +380,9 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     let filter = l.filter.within(&l.time)?;
     let (all, stuck) = infos(&dir)?;
     for name in &stuck {
-        print_stderr(&format!("the session {name} does not respond, and is not listed; `qd kill {name}` ends it"));
+        print_stderr(&format!(
+            "the session {name} does not respond, and is not listed; `qd kill {name}` ends it"
+        ));
     }
     if all.is_empty() && stuck.is_empty() && !l.short && !l.json {
         print_stderr("no session is running; run qd to start one");

@@ -116,7 +116,13 @@ fn logs() -> CheckResult {
     let dir = Path::new("/var/log");
     let mut files = Vec::new();
     if mounts::responds(dir) {
-        files.extend(std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()));
+        files.extend(
+            std::fs::read_dir(dir)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path()),
+        );
     }
     let mut paths = files.iter().map(PathBuf::as_path).chain([dir]);
     if let Some((path, error)) = paths.find_map(|path| mounts::check(path).err().map(|error| (path, error))) {
@@ -175,7 +181,10 @@ pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
         ("config", config),
         ("sockets", sockets()),
         ("state", unless_hung(&paths.state_dir, || state(&paths.state_dir))),
-        ("disk", unless_hung(&paths.state_dir, || disk(&paths.state_dir, recorded.unwrap_or(0)))),
+        (
+            "disk",
+            unless_hung(&paths.state_dir, || disk(&paths.state_dir, recorded.unwrap_or(0))),
+        ),
         ("pty", pty),
         ("files", files),
         ("tasks", tasks()),

@@ -19,7 +19,10 @@ use qd_os::{
 fn only_examines(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("doctor" | "host" | "top" | "why", _)) => true,
-        Some(("logs", logs)) => matches!(logs.subcommand_name(), Some("fields" | "list" | "patterns" | "query" | "show" | "stats" | "tail")),
+        Some(("logs", logs)) => matches!(
+            logs.subcommand_name(),
+            Some("fields" | "list" | "patterns" | "query" | "show" | "stats" | "tail")
+        ),
         _ => false,
     }
 }

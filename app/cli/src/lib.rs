@@ -28,7 +28,13 @@ mod startup;
 mod temporary;
 mod upgrade;
 
-use std::{ffi::OsString, io::IsTerminal, path::{Path, PathBuf}, process::ExitCode, sync::OnceLock};
+use std::{
+    ffi::OsString,
+    io::IsTerminal,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::OnceLock,
+};
 
 use clap::FromArgMatches;
 use qd_command::{

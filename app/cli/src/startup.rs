@@ -71,7 +71,11 @@ impl Startup {
         if error.is_stuck() {
             return self.fail("timed out: its server is blocked; `qd doctor` checks the directories that it uses");
         }
-        self.fail(&self.logged_error().unwrap_or_else(|| "its server has exited".to_owned()))
+        self.fail(
+            &self
+                .logged_error()
+                .unwrap_or_else(|| "its server has exited".to_owned()),
+        )
     }
 
     /// Ends the session's processes, and returns the error for the user.
@@ -93,6 +97,8 @@ impl Startup {
         let mut bytes = Vec::new();
         self.log.as_ref()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
         let text = String::from_utf8_lossy(&bytes);
-        text.lines().find_map(|line| line.strip_prefix("qd: ")).map(str::to_owned)
+        text.lines()
+            .find_map(|line| line.strip_prefix("qd: "))
+            .map(str::to_owned)
     }
 }

@@ -94,7 +94,8 @@ pub(crate) fn run_tool(cli: &Cli, spec: PaneSpec) -> Result<(), Failure> {
             Err(format!("default settings, and nothing is recorded: {error}"))
         }
     };
-    let avoid_hung = |server: &mut Command| _ = server.envs(hung_variables.iter().map(|name| (name, mounts::NO_DIRECTORY)));
+    let avoid_hung =
+        |server: &mut Command| _ = server.envs(hung_variables.iter().map(|name| (name, mounts::NO_DIRECTORY)));
     let spec = Box::new(spec);
     match dir {
         Ok(dir) => run(&cli, "qd", dir.path(), &TemporarySession::Tool(spec), avoid_hung),
@@ -159,7 +160,8 @@ pub(crate) fn private_dir(prefix: &str, preferred: PathBuf) -> Result<TempDir, F
             .permissions(private)
             .tempdir_in(base)?;
         // The server needs a few inodes and blocks, of which a nearly full file system may have just one.
-        let write_file = |_| tempfile::tempfile_in(dir.path()).and_then(|mut file| file.write_all(b"\n").map(|()| file));
+        let write_file =
+            |_| tempfile::tempfile_in(dir.path()).and_then(|mut file| file.write_all(b"\n").map(|()| file));
         (0..MIN_FILES).map(write_file).collect::<io::Result<Vec<_>>>()?;
         Ok(dir)
     };

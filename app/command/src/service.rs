@@ -23,7 +23,10 @@ fn request(words: &[&str]) -> Option<String> {
         cwd: None,
         from_pane: None,
     };
-    match session::sockets().ask_unless_stuck(&name, Purpose::Action(request)).ok()? {
+    match session::sockets()
+        .ask_unless_stuck(&name, Purpose::Action(request))
+        .ok()?
+    {
         ServerMsg::Action(reply) if reply.status == 0 => Some(reply.output),
         _ => None,
     }

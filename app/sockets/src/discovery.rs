@@ -51,7 +51,9 @@ fn is_same_path(one: &Path, other: &Path) -> bool {
 /// Resolves links in the part of `path` that exists, unless its mount hangs.
 fn resolved(path: &Path) -> PathBuf {
     let resolve = |base: &Path| Some(base.canonicalize().ok()?.join(path.strip_prefix(base).ok()?));
-    let full = mounts::responds(path).then(|| path.ancestors().find_map(resolve)).flatten();
+    let full = mounts::responds(path)
+        .then(|| path.ancestors().find_map(resolve))
+        .flatten();
     full.as_deref().unwrap_or(path).components().collect()
 }
 
@@ -172,7 +174,12 @@ impl Discovered {
             found.engines.extend(engines);
         }
         for (process, socket) in holders {
-            if *found.names_by_holder.entry(process.pid).or_insert_with(|| socket.name.clone()) == socket.name {
+            if *found
+                .names_by_holder
+                .entry(process.pid)
+                .or_insert_with(|| socket.name.clone())
+                == socket.name
+            {
                 found.holders.push((socket.name.clone(), socket.proc_path.clone()));
                 found.owners.push(SocketOwner {
                     process,

@@ -527,7 +527,10 @@ fn connect_path(path: &Path) -> io::Result<UnixStream> {
 
 /// Returns whether the result of [`connect_path`] shows a server, which may be stuck.
 fn is_listening(connected: &io::Result<UnixStream>) -> bool {
-    connected.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
+    connected
+        .as_ref()
+        .err()
+        .is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
 /// Performs the handshake on a new connection. Fails when the peer is not a server of this protocol version.

@@ -167,17 +167,21 @@ impl SessionProcesses {
     /// Continues those that a signal has stopped.
     pub(crate) fn resume(&self) {
         let is_stopped = |process: &Process| process.stat().is_some_and(|stat| stat.state == 'T');
-        self.all().filter(is_stopped).for_each(|process| process.signal(Signal::CONT));
+        self.all()
+            .filter(is_stopped)
+            .for_each(|process| process.signal(Signal::CONT));
     }
 
     /// Returns the activity of the server, or of the holder while there is no server.
     pub(crate) fn activity(&self) -> Activity {
         let server = self.server.filter(|server| !server.has_exited());
-        server.or(self.holder).map_or_else(Activity::default, |process| Activity {
-            is_runnable: process.stat().is_some_and(|stat| stat.state == 'R'),
-            switches: process.counter("status", "ctxt_switches"),
-            written: process.counter("io", "write_bytes"),
-        })
+        server
+            .or(self.holder)
+            .map_or_else(Activity::default, |process| Activity {
+                is_runnable: process.stat().is_some_and(|stat| stat.state == 'R'),
+                switches: process.counter("status", "ctxt_switches"),
+                written: process.counter("io", "write_bytes"),
+            })
     }
 
     /// Kills the holder and the server, frees the session's name, and ends its programs as the holder would. Returns
@@ -207,7 +211,8 @@ impl SessionProcesses {
     /// Removes the socket and the lock file. A process that cannot exit would hold both for ever.
     fn remove_files(&self) {
         let Ok(socket) = fs::read_link(&self.pin) else { return };
-        let is_pinned = |path: &Path| SocketId::from_path(path).is_some_and(|id| Some(id) == SocketId::from_path(&self.pin));
+        let is_pinned =
+            |path: &Path| SocketId::from_path(path).is_some_and(|id| Some(id) == SocketId::from_path(&self.pin));
         if qd_os::mounts::responds(&socket) && is_pinned(&socket) {
             // The lock goes last, since a new session may bind the path as soon as it is gone.
             let lock = socket.with_extension("lock");

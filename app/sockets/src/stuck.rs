@@ -105,7 +105,10 @@ impl ServerWait<'_> {
     fn await_data(&mut self, stream: &UnixStream) -> Result<(), SocketError> {
         let mut watchdog = Watchdog::new(RESPONSE_LIMITS, Instant::now());
         let interval = Timespec::try_from(RESPONSE_INTERVAL).ok();
-        while !matches!(poll(&mut [PollFd::new(stream, PollFlags::IN)], interval.as_ref()), Ok(1..)) {
+        while !matches!(
+            poll(&mut [PollFd::new(stream, PollFlags::IN)], interval.as_ref()),
+            Ok(1..)
+        ) {
             match &mut self.processes {
                 Some(processes) => processes.follow_restart(),
                 None => self.processes = SessionProcesses::find(self.dir, self.name),

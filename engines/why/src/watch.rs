@@ -75,7 +75,12 @@ impl Watch {
                 observer.sleep();
                 observer.observe(&self.shared);
             }
-            None => _ = self.shared.changed.wait_for(&mut self.shared.state.lock(), SAMPLE_TIMEOUT),
+            None => {
+                _ = self
+                    .shared
+                    .changed
+                    .wait_for(&mut self.shared.state.lock(), SAMPLE_TIMEOUT)
+            }
         }
         self.latest()
     }

@@ -182,13 +182,20 @@ fn listed_names(list: &Value, id: &str, names: &str) -> Names {
 
 /// Reads Podman's default stores, which still have the name when conmon has exited.
 fn podman_names() -> impl Iterator<Item = (String, String)> {
-    let dirs = xdg::DATA.find_or_home().filter(|dir| qd_os::mounts::responds(dir)).into_iter().chain(["/var/lib".into()]);
+    let dirs = xdg::DATA
+        .find_or_home()
+        .filter(|dir| qd_os::mounts::responds(dir))
+        .into_iter()
+        .chain(["/var/lib".into()]);
     dirs.filter_map(|dir| read_json(&dir.join("containers/storage/overlay-containers/containers.json")))
         .flat_map(|list| listed_names(&list, "id", "names"))
 }
 
 fn local_name(id: &str) -> Option<(String, String)> {
-    let dir = xdg::STATE.find_or_home().filter(|dir| qd_os::mounts::responds(dir))?.join("quarterdeck/containers");
+    let dir = xdg::STATE
+        .find_or_home()
+        .filter(|dir| qd_os::mounts::responds(dir))?
+        .join("quarterdeck/containers");
     let record = read_json(&dir.join(format!("{id}.json")))?;
     Some((id.to_owned(), record["name"].as_str()?.to_owned()))
 }

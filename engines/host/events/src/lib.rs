@@ -100,7 +100,8 @@ impl EventWatcher {
             }
             ExitSource::WithoutThread => {
                 sample.exits = replaced::find(sample, &self.processes, &vanished);
-                let notice = "Exit statuses are unknown and short crashes are missed, because no thread can be started.";
+                let notice =
+                    "Exit statuses are unknown and short crashes are missed, because no thread can be started.";
                 sample.notices.push(notice.to_owned());
             }
             ExitSource::Samples => {

@@ -109,7 +109,9 @@ impl Collectors {
             self.timing.coverage("connections", Visibility::Partial),
             self.stores.coverage(logs::AREA, Visibility::Partial),
             self.inventory.coverage("certificates", Visibility::Hidden),
-            Vec::from_iter((self.timing.is_inline()).then(|| Coverage::partial("connections", COARSE_TIMING.to_owned()))),
+            Vec::from_iter(
+                (self.timing.is_inline()).then(|| Coverage::partial("connections", COARSE_TIMING.to_owned())),
+            ),
         ]
         .concat()
     }

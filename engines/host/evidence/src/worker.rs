@@ -119,7 +119,9 @@ pub(crate) struct Worker<C: Collector> {
 
 impl<C: Collector> Worker<C> {
     pub(crate) fn start(placement: Placement, create: impl FnOnce() -> C + Copy + Send + 'static) -> Self {
-        let thread = (placement == Placement::OwnThread).then(|| Runner::spawn(create)).flatten();
+        let thread = (placement == Placement::OwnThread)
+            .then(|| Runner::spawn(create))
+            .flatten();
         let inline = || Runner::Inline {
             collector: Box::new(create()),
             result: None,
@@ -222,11 +224,17 @@ mod tests {
             details: Arc::default(),
             logs: Vec::new(),
         });
-        assert_eq!(worker.coverage("ticks", Visibility::Hidden)[0].visibility, Visibility::Hidden);
+        assert_eq!(
+            worker.coverage("ticks", Visibility::Hidden)[0].visibility,
+            Visibility::Hidden
+        );
         for count in 1..=3 {
             worker.offer(&input);
             assert_eq!(worker.latest(&mut Vec::new()), count);
         }
-        assert_eq!(worker.coverage("ticks", Visibility::Hidden)[0].visibility, Visibility::Complete);
+        assert_eq!(
+            worker.coverage("ticks", Visibility::Hidden)[0].visibility,
+            Visibility::Complete
+        );
     }
 }

@@ -179,7 +179,9 @@ impl Sampler {
         let filesystems = "Network and FUSE file systems are not checked: no more processes or threads can be started";
         let listeners = "The listeners of other network namespaces are not checked: no more threads can be started";
         let filesystems = self.filesystems.lacks_tasks().then_some(filesystems);
-        filesystems.into_iter().chain(self.sockets.lacks_thread().then_some(listeners))
+        filesystems
+            .into_iter()
+            .chain(self.sockets.lacks_thread().then_some(listeners))
     }
 
     /// Takes a sample. Reads that can block run on other threads, so this returns even while a mount hangs.
@@ -228,7 +230,9 @@ impl Sampler {
         details.growing_files = self.descriptors.growing_files(cx);
         self.filesystems.probe_writers(cx, &sample, &mut details);
         details.units = self.units.details();
-        sample.notices.extend(self.omissions().map(|omission| format!("{omission}.")));
+        sample
+            .notices
+            .extend(self.omissions().map(|omission| format!("{omission}.")));
         self.details = Arc::new(details);
         self.context.tick += 1;
         sample

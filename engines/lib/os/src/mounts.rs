@@ -59,7 +59,10 @@ pub fn check(path: &Path) -> io::Result<()> {
         None => {
             let result = probe(mount_point.clone(), &path).map_err(|error| {
                 let mount_point = mount_point.display();
-                io::Error::new(error.kind(), format!("cannot start a process to check {mount_point}: {error}"))
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot start a process to check {mount_point}: {error}"),
+                )
             })?;
             let responds = result.responds;
             lock(&RESULTS).push(result);
@@ -223,7 +226,10 @@ mod tests {
         assert_eq!(find("net"), Some(root.join("net")));
         assert_eq!(find("absolute/file"), Some(root.join("net")));
         assert_eq!(find("local/relative/ann/.config"), Some(root.join("net/home/ann")));
-        assert_eq!([find("local/file"), find("network"), find("loop/file")], [None, None, None]);
+        assert_eq!(
+            [find("local/file"), find("network"), find("loop/file")],
+            [None, None, None]
+        );
     }
 
     #[test]

@@ -43,12 +43,17 @@ pub fn fewer_than(needed: u64) -> Option<TaskShortage> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = [
         (spare_of_user(needed), "`ulimit -u`"),
-        (spare_of_cgroup(Path::new("/sys/fs/cgroup"), &groups), "the cgroup's pids.max"),
+        (
+            spare_of_cgroup(Path::new("/sys/fs/cgroup"), &groups),
+            "the cgroup's pids.max",
+        ),
     ];
     let known = limits
         .into_iter()
         .filter_map(|(spare, limit)| Some(TaskShortage { spare: spare?, limit }));
-    known.filter(|limit| limit.spare < needed).min_by_key(|limit| limit.spare)
+    known
+        .filter(|limit| limit.spare < needed)
+        .min_by_key(|limit| limit.spare)
 }
 
 /// Returns the tasks that `RLIMIT_NPROC` leaves, unless there are certainly `needed` of them.
@@ -60,7 +65,9 @@ fn spare_of_user(needed: u64) -> Option<u64> {
         return None;
     }
     let is_own = |pid: &u32| fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == user.as_raw());
-    let threads = pids().filter(is_own).filter_map(|pid| Stat::read(pid)?.get::<u64>(Field::Threads));
+    let threads = pids()
+        .filter(is_own)
+        .filter_map(|pid| Stat::read(pid)?.get::<u64>(Field::Threads));
     Some(limit.saturating_sub(threads.sum()))
 }
 
@@ -83,7 +90,13 @@ fn spare_of_cgroup(root: &Path, groups: &str) -> Option<u64> {
         None => (root.to_owned(), member_of("")?),
     };
     let spare_of = |group: &Path| {
-        let read = |file: &str| fs::read_to_string(base.join(group).join(file)).ok()?.trim().parse::<u64>().ok();
+        let read = |file: &str| {
+            fs::read_to_string(base.join(group).join(file))
+                .ok()?
+                .trim()
+                .parse::<u64>()
+                .ok()
+        };
         Some(read("pids.max")?.saturating_sub(read("pids.current")?))
     };
     Path::new(group).ancestors().filter_map(spare_of).min()

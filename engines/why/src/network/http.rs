@@ -85,7 +85,10 @@ pub(crate) fn get(investigation: &Investigation, url: &Url, reach: &Reach, timeo
     let (mut transfer, started) = (Transfer::default(), Instant::now());
     transfer.response.started = now();
     let result = in_network(reach.namespace_pid, || block_on(timeout, transfer.run(url, address)));
-    if result.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
+    if result
+        .as_ref()
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    {
         let reason = "The URL was not requested: no thread can be started".to_owned();
         investigation.gap(Coverage::hidden("requests", reason));
         return None;

@@ -82,7 +82,10 @@ mod tests {
 
     #[test]
     fn a_page_never_scrolls_the_screen() {
-        assert_eq!(screen("one\nlong line\nthree\n", (5, 2)), "\x1b[H\x1b[Kone\r\n\x1b[Klong\u{2026}");
+        assert_eq!(
+            screen("one\nlong line\nthree\n", (5, 2)),
+            "\x1b[H\x1b[Kone\r\n\x1b[Klong\u{2026}"
+        );
         assert_eq!(screen("one\n", (5, 2)), "\x1b[H\x1b[Kone\r\n\x1b[J");
     }
 }

@@ -74,7 +74,11 @@ impl Runtime {
         let mut all = Vec::from_iter(daemons.filter_map(|it| Self::from_process(sample, it)));
         all.extend(check_podman_in_use(user == 0).map(|()| Self::Podman));
         let local = xdg::STATE.find_or_home().map(|dir| dir.join("quarterdeck/containers"));
-        all.extend(local.filter(|dir| qd_os::mounts::responds(dir) && dir.is_dir()).map(Self::Local));
+        all.extend(
+            local
+                .filter(|dir| qd_os::mounts::responds(dir) && dir.is_dir())
+                .map(Self::Local),
+        );
         all
     }
 
