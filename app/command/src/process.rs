@@ -18,17 +18,7 @@ pub fn runtime(name: &str, workers: usize) -> Result<tokio::runtime::Runtime, Fa
         Some(shortage) => shortage.spare as usize,
         None => workers,
     };
-    let build = || {
-        tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(workers)
-            .thread_name(name)
-            .enable_all()
-            .build()
-    };
-    // tokio panics when the system refuses its first thread.
-    std::panic::catch_unwind(build)
-        .unwrap_or_else(|panic| Err(io::Error::other(qd_pane::panic_message(&*panic))))
-        .context(FAILED)
+    qd_pane::start_runtime(name, workers).context(FAILED)
 }
 
 /// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.

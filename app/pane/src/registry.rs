@@ -283,16 +283,7 @@ impl PaneRegistry {
                 "cannot start the engines: {shortage}, which are left to the shells"
             )));
         }
-        let build = || {
-            tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(2)
-                .thread_name("qd-engines")
-                .enable_all()
-                .build()
-        };
-        // tokio panics when the system refuses a thread or a descriptor.
-        let runtime = std::panic::catch_unwind(build)
-            .unwrap_or_else(|panic| Err(std::io::Error::other(panic_message(&*panic))))
+        let runtime = crate::start_runtime("qd-engines", 2)
             .map_err(|e| Refused(format!("cannot start the engines' runtime: {e}")))?;
         let supervisor = Supervisor::new(runtime.handle().clone(), Arc::clone(self.bus.clock()));
         Ok(self.engines.get_or_init(|| Engines { runtime, supervisor }))
