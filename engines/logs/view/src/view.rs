@@ -205,7 +205,7 @@ impl View {
     pub(crate) fn start_threads(shared: Shared) -> Result<View> {
         let shared = Arc::new(shared);
         crate::work::start(&shared).map_err(|error| Error::Io {
-            path: PathBuf::from("a thread"),
+            path: PathBuf::from("the logs without another thread"),
             error,
         })?;
         Ok(View(Arc::new(Handle { shared })))

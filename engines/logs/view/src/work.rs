@@ -40,16 +40,17 @@ enum Scope {
 
 /// Starts the threads; they end when the view does.
 pub(crate) fn start(view: &Arc<Shared>) -> std::io::Result<()> {
-    for _ in 0..THREADS {
+    let spawn = |name: &str, run: fn(&Arc<Shared>)| {
         let view = Arc::clone(view);
-        std::thread::Builder::new()
-            .name("logs-index".to_owned())
-            .spawn(move || worker(&view))?;
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        thread.spawn(move || run(&view)).map(drop)
+    };
+    spawn("logs-index", |view| worker(view))?;
+    spawn("logs-follow", follow)?;
+    // Further workers only make it faster.
+    for _ in 1..THREADS {
+        let _refused = spawn("logs-index", |view| worker(view));
     }
-    let view = Arc::clone(view);
-    std::thread::Builder::new()
-        .name("logs-follow".to_owned())
-        .spawn(move || follow(&view))?;
     Ok(())
 }
 

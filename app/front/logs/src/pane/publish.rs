@@ -1,7 +1,12 @@
 //! Publishes new log lines as records on the bus.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
 
+use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{Record, Timestamp};
 use qd_kit::now;
@@ -46,20 +51,28 @@ fn record(outlet: &Outlet, file: &str, row: &Row) -> Record {
 impl Publisher {
     pub(super) fn start(view: &View, outlet: &Arc<Outlet>, runtime: &Handle) -> Self {
         let mut changes = view.published().watch();
-        let (mut tail, out) = (Tail::new(view.clone(), now().at), Arc::clone(outlet));
+        let tail = Arc::new(Mutex::new(Tail::new(view.clone(), now().at)));
+        let out = Arc::clone(outlet);
+        let read = move || {
+            let mut tail = tail.lock();
+            let (skipped, more) = tail.read(BATCH_LINES, |file, row| out.publish([record(&out, file, &row)]));
+            if skipped > 0 {
+                out.publish_gap(skipped);
+            }
+            more
+        };
         let task = runtime.spawn(async move {
+            let mut has_thread = true;
             loop {
-                let outlet = Arc::clone(&out);
-                let read = tokio::task::spawn_blocking(move || {
-                    let (skipped, more) =
-                        tail.read(BATCH_LINES, |file, row| outlet.publish([record(&outlet, file, &row)]));
-                    if skipped > 0 {
-                        outlet.publish_gap(skipped);
-                    }
-                    (tail, more)
-                });
-                let Ok((back, more)) = read.await else { return };
-                tail = back;
+                // tokio panics when the system refuses a thread. The lines are then read on this one.
+                let spawn = AssertUnwindSafe(|| tokio::task::spawn_blocking(read.clone()));
+                let reading = has_thread.then(|| catch_unwind(spawn).ok()).flatten();
+                has_thread = reading.is_some();
+                let more = match reading {
+                    Some(reading) => reading.await,
+                    None => Ok(read()),
+                };
+                let Ok(more) = more else { return };
                 tokio::time::sleep(BATCH_PAUSE).await;
                 if !more && changes.changed().await.is_err() {
                     return;
