@@ -105,6 +105,35 @@ fn who_watches_touches_nothing() {
 }
 
 #[test]
+fn attach_r_asks_before_it_joins_another_client() {
+    const QUESTION: &str = "Watch it read-only, or take control?";
+    let house = House::new();
+    house.ok(&["attach", "-b"]);
+    let first = house.term(&["attach", "-r", "main"], 80, 24);
+    first.wait_prompt();
+
+    let watcher = house.term(&["attach", "-r", "-x", "main"], 80, 24);
+    watcher.wait_text(QUESTION);
+    watcher.line("touch typed");
+    watcher.wait("the second question", |screen| {
+        screen.contents().matches(QUESTION).count() == 2
+    });
+    assert_eq!(clients(&house), 1);
+    watcher.line("");
+    watcher.wait_mode("WATCH");
+
+    let driver = house.term(&["attach", "-r", "main"], 80, 24);
+    driver.wait_text(QUESTION);
+    driver.line("c");
+    driver.wait_prompt();
+    driver.line("echo mine$((1+1))");
+    first.wait_text("mine2");
+    assert!(!house.path().join("typed").exists());
+
+    house.term(&["attach", "--restore", "main"], 80, 24).wait_text("mine2");
+}
+
+#[test]
 fn two_clients_share_the_smaller_size_until_it_leaves() {
     let house = House::new();
     let big = house.term(&[], 100, 30);

@@ -36,6 +36,17 @@ fn options_reach_the_other_host_past_its_greeting() {
 }
 
 #[test]
+fn attach_r_asks_about_a_shared_session_on_another_host() {
+    let house = with_ssh(House::new());
+    let first = house.term(&[], 80, 24);
+    first.wait_prompt();
+    let second = house.term(&["attach", "-r", "ssh://127.0.0.1/main"], 80, 24);
+    second.wait_text("or take control?");
+    second.line("w");
+    second.wait_mode("WATCH");
+}
+
+#[test]
 fn the_agent_follows_a_connected_client() {
     let with_agent = |house: House, name| {
         let agent = house.file("agent", name);

@@ -150,8 +150,11 @@ pub(crate) struct AttachArgs {
     #[arg(short = 'x', long)]
     pub(crate) exclusive: bool,
     /// Restore the session from its saved state, even if it was stopped deliberately
-    #[arg(short, long)]
+    #[arg(long)]
     pub(crate) restore: bool,
+    /// Like --restore, but if the session is running with another client, ask whether to watch or to take control
+    #[arg(short = 'r')]
+    pub(crate) restore_or_watch: bool,
     /// qd executable on the remote host; the default is searched for in PATH, then in ~/.local/bin
     #[arg(long, value_name = "PROGRAM", default_value = "qd")]
     pub(crate) remote_qd: String,

@@ -27,6 +27,7 @@ use crate::{
     remote::{self, Host, Installer},
     require_terminal, serve,
     startup::{self, Startup},
+    watch_prompt,
 };
 
 /// Loads the configuration, with the options of `qd options`.
@@ -89,6 +90,10 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
 }
 
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
+    let a = &AttachArgs {
+        restore: a.restore || a.restore_or_watch,
+        ..a.clone()
+    };
     let name = a.name.as_ref().or(cli.session.as_ref()).map_or("", String::as_str);
     if let Some((mut host, session)) = Host::parse(name, &a.remote_qd, cli)? {
         host.destination.options.clone_from(&a.ssh_option);
@@ -129,6 +134,9 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     check_not_recursive(cli, &name)?;
     let mut attachment = Attachment::new(SessionLocation::Local(dir), name);
     (attachment.create_mode, attachment.exclusive) = (create_mode(a), a.exclusive);
+    if a.restore_or_watch {
+        watch_prompt::ask_if_shared(&mut attachment)?;
+    }
     attachment.run(cli)
 }
 
@@ -171,6 +179,9 @@ fn attach_remote(
     check_not_nested(cli, &name)?;
     let mut attachment = Attachment::new(SessionLocation::Remote(host), name);
     (attachment.create_mode, attachment.mode, attachment.exclusive) = (create_mode, mode, a.exclusive);
+    if a.restore_or_watch {
+        watch_prompt::ask_if_shared(&mut attachment)?;
+    }
     attachment.run(cli)
 }
 
