@@ -64,8 +64,44 @@ fn commands_start_the_pane_that_they_address() {
     house.act(&format!("dump-screen --pane-id {}", pane(&house, "search")["id"]));
     house.act("add-pipe pipeline --from session");
     assert_eq!(lazy_kinds(&house), "vm");
-    assert!(house.ok(&["vm", "ls"]).contains("demo"));
+    // The command fails on a machine without KVM, but the pane still opens.
+    house.run(&["vm", "metrics", "demo"]);
     assert_eq!(lazy_kinds(&house), "");
+}
+
+#[test]
+fn commands_that_look_start_nothing_that_they_do_not_name() {
+    let house = default_session();
+    assert_eq!(house.ok(&["vm", "ls", "--json"]).trim(), "[]");
+    for command in ["vm metrics", "vm api", "vm api GET /"] {
+        let error = house.fails(&Vec::from_iter(command.split(' ')), 1);
+        assert!(error.contains("no VM is running"), "{command}: {error}");
+    }
+    house.fails(&["vm", "metrics", "vm"], 1);
+    house.act(&format!("list-panes --pane-id {}", pane(&house, "vm")["id"]));
+    house.ok(&["--layout", "single", "attach", "-b", "other"]);
+    let error = house.fails(&["--session", "other", "proxy", "stat"], 1);
+    assert!(error.contains("no proxy is running"), "{error}");
+    house.ok(&["kill", "other"]);
+    assert_eq!(lazy_kinds(&house), "proxy pipeline kv vm search");
+}
+
+#[test]
+fn a_name_or_a_read_starts_only_one_of_several_lazy_panes() {
+    let house = House::new();
+    let layout = r#"layout {
+        tab focus=#true { pane; }
+        tab { pane kind="kv" name="first" { lazy #true; listen "127.0.0.1:0"; }; }
+        tab { pane kind="kv" name="second" { lazy #true; listen "127.0.0.1:0"; }; }
+        tab { pane kind="vm" name="web" { lazy #true; }; }
+    }"#;
+    house.file("lazy.kdl", layout);
+    house.ok(&["--layout", "./lazy.kdl", "attach", "-b"]);
+    house.fails(&["vm", "metrics", "demo"], 1);
+    house.ok(&["--session", "main", "kv", "scan"]);
+    assert_eq!(lazy_kinds(&house), "kv vm");
+    house.run(&["vm", "metrics", "web"]);
+    assert_eq!(lazy_kinds(&house), "kv");
 }
 
 #[test]

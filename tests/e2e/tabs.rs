@@ -294,10 +294,48 @@ fn a_script_that_goes_to_a_tab_gets_the_sample() {
     terminal.wait_text("▸ services");
     house.act("go-to-tab 2");
     terminal.wait_text("console (sample)");
+}
+
+#[test]
+fn commands_that_look_leave_the_users_list_on_the_screen() {
+    let house = default_house();
+    let terminal = attach(&house);
+    let focused_kind = || {
+        let focused = house
+            .list("list-panes")
+            .into_iter()
+            .find(|pane| pane["focused"] == true);
+        focused.unwrap()["kind"].clone()
+    };
     terminal.leader("4");
     terminal.wait_text("choose a guest");
-    assert!(house.ok(&["vm", "ls"]).contains("demo"));
-    terminal.wait_text("demo (sample)");
+    assert!(!house.ok(&["vm", "ls"]).contains("demo"));
+    assert_eq!(pane(&house, "vm")["lazy"], true);
+
+    terminal.leader("5");
+    terminal.wait_text("choose");
+    house.act(&format!("dump-screen --pane-id {}", pane(&house, "search")["id"]));
+    assert_eq!(pane(&house, "search")["lazy"], true);
+
+    // The session's own store starts behind its list.
+    terminal.leader("3");
+    terminal.wait_text("choose a store");
+    house.ok(&["--session", "main", "kv", "scan"]);
+    assert_eq!(pane(&house, "kv")["lazy"], false);
+    assert_eq!(focused_kind(), "choice");
+    terminal.wait_text("return to it");
+    terminal.send("G\r");
+    terminal.wait_text("(sample)");
+    assert_eq!(focused_kind(), "kv");
+}
+
+#[test]
+fn a_command_gets_the_messages_while_a_user_is_attached() {
+    let house = House::new();
+    let terminal = house.term(&[], 80, 24);
+    terminal.wait_prompt();
+    house.run(&["action", "new-pane", "--kind", "absent"]);
+    assert!(house.act("messages").contains("unknown pane kind `absent`"));
 }
 
 #[test]

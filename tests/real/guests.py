@@ -77,6 +77,7 @@ def inventory():
 def scripts_reach_no_other_guest():
     assert json.loads(vm("ls", "--json")) == []
     assert "web" not in vm("ls")
+    assert "--all" in subprocess.run([session.QD, "vm", "ls"], capture_output=True, text=True, timeout=120).stderr
     assert "no VM is running" in vm("kill", "--yes", status=1)
     for verb in ("kill", "stop", "pause", "restart", "console"):
         assert "add --yes" in vm(verb, "web", status=1)

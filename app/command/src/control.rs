@@ -77,7 +77,7 @@ pub fn is_recording(session: &str) -> bool {
     status().is_some_and(|status| status["recorder"].is_object() && status["recorder"]["trouble"].is_null())
 }
 
-/// Starts a lazy pane of [`list_panes`]. Any action that addresses it does that.
+/// Starts a lazy pane of [`list_panes`]. If a user is looking at its list, it starts behind that.
 pub fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), Failure> {
     run_action(dir, session, &["dump-screen", "--pane-id", &pane["id"].to_string()]).map(drop)
 }
@@ -85,6 +85,16 @@ pub fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), Fa
 /// Starts a session's lazy pane, if no instance runs that a command with this `name` could mean. The current session
 /// is tried first. `default_name` is the name of an instance in a pane without a name.
 pub fn start_lazy_pane(kind: &str, default_name: &str, name: Option<&str>) -> Result<(), Failure> {
+    start_lazy_pane_of(session::current_session(), kind, default_name, name)
+}
+
+/// Like [`start_lazy_pane`], for a command that addresses `session`. Another session's pane starts only if it is named.
+pub fn start_lazy_pane_of(
+    session: Option<String>,
+    kind: &str,
+    default_name: &str,
+    name: Option<&str>,
+) -> Result<(), Failure> {
     let is_running = || {
         let sockets = list_sockets(kind).unwrap_or_default();
         sockets
@@ -96,12 +106,15 @@ pub fn start_lazy_pane(kind: &str, default_name: &str, name: Option<&str>) -> Re
     }
     let dir = session::sockets();
     let is_meant = |pane: &Value| {
-        let is_named = name.is_none_or(|name| name == default_name || pane["title"] == name);
+        let is_named = name.is_none_or(|name| match pane["socket_name"].as_str() {
+            Some(socket_name) => name == socket_name,
+            // An older server does not list it.
+            None => name == default_name || pane["title"] == name,
+        });
         pane["lazy"] == true && pane["kind"] == kind && is_named
     };
-    let mut sessions = session::current_session()
-        .into_iter()
-        .chain(dir.names().unwrap_or_default());
+    let others = (session.is_none() || name.is_some()).then(|| dir.names().unwrap_or_default());
+    let mut sessions = session.into_iter().chain(others.into_iter().flatten());
     let found = sessions.find_map(|session| {
         let pane = list_panes(&dir, &session).ok()?.into_iter().find(is_meant)?;
         Some((session, pane))

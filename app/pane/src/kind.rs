@@ -62,6 +62,8 @@ pub struct PaneKind {
     pub has_handover_state: bool,
     /// Whether it creates a control socket in the session's socket directory.
     pub has_control_socket: bool,
+    /// Returns the name of that socket for a pane with these options, by which commands address its engine.
+    pub socket_name: fn(&PaneSpec) -> Option<&str>,
     /// Whether it stores data under the pane's name, so that two such panes need different names.
     pub needs_unique_name: bool,
     /// Engines with a lower number drain first during an upgrade. With `None` the engine keeps running.
@@ -105,6 +107,7 @@ impl PaneKind {
             time_mode: TimeMode::LiveOnly,
             has_handover_state: false,
             has_control_socket: false,
+            socket_name: |_| None,
             needs_unique_name: false,
             drain_order: Some(1),
             history: None,

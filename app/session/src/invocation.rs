@@ -193,6 +193,20 @@ pub(crate) fn needs_engine(invocation: &Invocation, has_user: bool) -> bool {
     uses_pane && invocation.target == Target::default()
 }
 
+/// Returns whether an action only reports what the session has or has recorded, and so needs no pane's engine.
+pub(crate) fn describes_session(action: &Action) -> bool {
+    let name = action.name();
+    let reports = [
+        "console-status",
+        "current-tab-info",
+        "dump-layout",
+        "export",
+        "messages",
+        "query-tab-names",
+    ];
+    name.starts_with("list-") || reports.contains(&name)
+}
+
 /// Returns the request that runs an action in another session.
 pub(crate) fn action_request(words: &[&str]) -> qd_proto::Purpose {
     let words = words.iter().map(|word| (*word).to_owned()).collect();

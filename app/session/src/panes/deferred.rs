@@ -227,6 +227,12 @@ impl Panes {
             .then(|| pane_spec(RETURNED_LIST, &[(LIST_FOR, &id.0.to_string())]))
     }
 
+    /// Returns the list that can stand for a lazy pane's choice once its own engine runs.
+    pub(crate) fn list_for_lazy(&self, id: PaneId) -> Option<PaneSpec> {
+        let runs_engine = self.kind(id)?.has_handover_state && self.attached_to(id).is_none();
+        runs_engine.then(|| pane_spec(RETURNED_LIST, &[(LIST_FOR, &id.0.to_string())]))
+    }
+
     /// Returns whether a pane shows its choice.
     pub(crate) fn is_choosing(&self, id: PaneId) -> bool {
         self.get(id).is_some_and(Slot::is_choosing)

@@ -241,10 +241,16 @@ impl Session {
         self.run_effects_in(added.and_then(|pane| self.model.pane_tab(pane)), effects);
         // An action on a pane that names only a tab means that tab's focused pane.
         let target = |model: &qd_mux::Model| i.target.pane.or_else(|| Some(model.tab(i.target.tab?)?.focused));
-        if let Some(pane) = target(&self.model).filter(|_| !delegated.is_empty()) {
-            self.start_if_lazy(pane);
+        let addressed = target(&self.model).filter(|_| !delegated.is_empty());
+        match (addressed, &i.action) {
+            (Some(pane), Action::DumpScreen { .. }) => self.start_for_reading(pane),
+            (Some(pane), action) if !invocation::describes_session(action) => self.start_if_lazy(pane),
+            _ => {}
         }
-        i.target.pane = target(&self.model);
+        // A list that covered a running pane has closed by now.
+        i.target.pane = addressed
+            .filter(|pane| self.panes.contains(*pane))
+            .or_else(|| target(&self.model));
         for action in delegated {
             done.output.push_str(&self.delegated(client, &action, i.target)?);
         }
@@ -308,7 +314,7 @@ impl Session {
             Action::ListTabs(f) => return Ok(status::list_tabs(*f, &self.model)),
             Action::ListClients(f) => return Ok(status::list_clients(*f, &self.model, &self.clients)),
             Action::ListCommands(f) => return Ok(status::list_commands(*f)),
-            Action::Messages if !self.clients.has_attached() => {
+            Action::Messages if self.clients.requester().is_some() || !self.clients.has_attached() => {
                 let messages = self.chrome.messages().iter();
                 return Ok(messages.map(|message| format!("{}\n", message.text)).collect());
             }

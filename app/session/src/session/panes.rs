@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use qd_bus::Outlet;
 use qd_frame::{ColorDepth, Frame};
-use qd_mux::{Action, Effect, Mode, Model, PaneId, PaneSpec, PaneState, TabId};
+use qd_mux::{
+    Action, Arrange, Effect, FocusPolicy, Invocation, Mode, Model, OpenRequest, PaneId, PanePosition, PaneSpec,
+    PaneState, TabId,
+};
 use qd_pane::{Focus, Pane, PaneEvent};
 use qd_tty::InputEvent;
 use qd_ui::{Glyphs, ResolvedTheme};
@@ -241,6 +244,35 @@ impl Session {
     pub(super) fn start_if_lazy(&mut self, id: PaneId) {
         if self.panes.is_lazy(id) {
             self.respawn(id);
+        }
+    }
+
+    /// Opens a lazy pane for a command that only reads it. A list that a client shows stays on its screen: a proxy, store
+    /// or VM starts behind it, and any other pane does not start.
+    pub(super) fn start_for_reading(&mut self, id: PaneId) {
+        let is_shown = self.clients.has_attached() && self.clients.shows(id, &self.model);
+        let covers_it = |other: PaneId| self.model.pane(other).is_some_and(|info| info.covers == Some(id));
+        let is_covered = self.panes.iter().any(|(other, _)| covers_it(other));
+        if !is_shown || !self.panes.is_choosing(id) || is_covered {
+            return self.start_if_lazy(id);
+        }
+        let Some(list) = self.panes.list_for_lazy(id) else {
+            return;
+        };
+        self.start_if_lazy(id);
+        if let Some(slot) = self.panes.get_mut(id) {
+            slot.is_chosen = true;
+        }
+        let request = OpenRequest {
+            spec: list,
+            spot: PanePosition::InPlace { close_replaced: false },
+            follow: FocusPolicy::No,
+            until: None,
+        };
+        let mut cover = Invocation::from(Action::Arrange(Arrange::Open(request)));
+        cover.target.pane = Some(id);
+        if let Ok(effects) = self.model.apply(&cover) {
+            self.run_effects(effects);
         }
     }
 

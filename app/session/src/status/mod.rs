@@ -45,7 +45,7 @@ pub(crate) fn list_panes(format: Format, model: &mut Model, panes: &Panes, clien
                     continue;
                 };
                 let (waits, store) = (pane != p.pane, slot.pane().store_address());
-                rows.push(json!({
+                let mut row = json!({
                     "id": pane.0, "tab_id": tab.id.0, "tab_position": position, "tab_name": tab.name,
                     "kind": info.spec.kind, "title": info.label(),
                     "focused": p.focused && active == Some(tab.id) && !waits,
@@ -56,7 +56,12 @@ pub(crate) fn list_panes(format: Format, model: &mut Model, panes: &Panes, clien
                     "attached_to": panes.attached_to(pane),
                     "store_address": store.clone().and_then(Result::ok), "store_error": store.and_then(Result::err),
                     "command": info.spec.command, "cwd": panes.cwd(pane),
-                }));
+                });
+                // A new column would shift those of the wide table.
+                if format == Format::Json {
+                    row["socket_name"] = json!(panes.kind(pane).and_then(|kind| (kind.socket_name)(slot.spec())));
+                }
+                rows.push(row);
             }
         }
     });

@@ -101,13 +101,9 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
     }
     let mut first_failure = None;
     loop {
-        let address = control::list_panes(&sockets, session).and_then(|panes| {
-            let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true && pane["attached_to"].is_null();
-            // It may be older than a running store, and must then be chosen.
-            match panes.iter().find(is_lazy) {
-                Some(pane) => control::start_pane(&sockets, session, pane).and(Err(Failure::failed("it is starting"))),
-                None => Ok(choose(&panes)?),
-            }
+        let address = control::list_panes(&sockets, session).and_then(|panes| match lazy_store(&panes) {
+            Some(pane) => control::start_pane(&sockets, session, pane).and(Err(Failure::failed("it is starting"))),
+            None => Ok(choose(&panes)?),
         });
         match address {
             Ok(address) => return Ok(address),
@@ -119,6 +115,16 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
             Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
+}
+
+/// Returns the pane of the store that [`choose`] would select, if it has yet to start.
+fn lazy_store(panes: &[Value]) -> Option<&Value> {
+    let is_lazy = |pane: &Value| pane["kind"] == "kv" && pane["lazy"] == true && pane["attached_to"].is_null();
+    let has_started = |pane: &Value| pane["store_address"].is_string() || pane["store_error"].is_string();
+    let stores = panes.iter().filter(|pane| is_lazy(pane) || has_started(pane));
+    stores
+        .min_by_key(|pane| pane["id"].as_u64())
+        .filter(|pane| is_lazy(pane))
 }
 
 /// Selects the store of the oldest KV pane, so that opening another one does not redirect commands.

@@ -24,7 +24,8 @@ pub(super) const PROXIES: ControlSockets = ControlSockets {
     kind: "proxy",
     noun: "proxy",
     start_command: "qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000",
-    pane_name: Some("proxy"),
+    // `ProxyCommands::run` starts a lazy pane, since that depends on `--session`.
+    pane_name: None,
     check_name: |name| control::socket(Path::new(""), name).map(drop).map_err(Failure::usage),
 };
 

@@ -5,9 +5,10 @@ mod inspect;
 mod run;
 mod tap;
 
-use qd_command::{Cli, Failure};
+use qd_command::{Cli, Failure, control};
 
-use args::{ProxyArgs, ProxyCommand};
+use crate::pane::DEFAULT_NAME;
+use args::{ListArgs, ProxyArgs, ProxyCommand, TapArgs, TopArgs};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum ProxyCommands {
@@ -22,6 +23,9 @@ pub(crate) enum ProxyCommands {
 impl qd_command::Command for ProxyCommands {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         let Self::Proxy(a) = self;
+        if let Some(verb) = &a.verb {
+            start_addressed_proxy(cli, verb)?;
+        }
         match &a.verb {
             None => run::run(cli, &a),
             Some(ProxyCommand::Check(c)) => run::check(c),
@@ -38,4 +42,22 @@ impl qd_command::Command for ProxyCommands {
     fn socket_kind(path: &[&str], flag: Option<&str>) -> Option<&'static str> {
         matches!((path, flag), (["proxy", _], Some("name"))).then_some("proxy")
     }
+}
+
+/// Starts the lazy pane of the proxy whose control socket the command uses, if any.
+fn start_addressed_proxy(cli: &Cli, command: &ProxyCommand) -> Result<(), Failure> {
+    let name = match command {
+        ProxyCommand::Check(_) => return Ok(()),
+        ProxyCommand::Stat(which)
+        | ProxyCommand::Top(TopArgs { which, .. })
+        | ProxyCommand::Tap(TapArgs { which, .. })
+        | ProxyCommand::Routes(ListArgs { which, .. })
+        | ProxyCommand::Endpoints(ListArgs { which, .. }) => match which.admin {
+            Some(_) => return Ok(()),
+            None => &which.name,
+        },
+        ProxyCommand::Har(args) => &args.name,
+        ProxyCommand::Purge(args) => &args.name,
+    };
+    control::start_lazy_pane_of(cli.session_name(), inspect::PROXIES.kind, DEFAULT_NAME, name.as_deref())
 }

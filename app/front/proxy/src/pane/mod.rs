@@ -79,6 +79,7 @@ pub(crate) const KIND: PaneKind = {
     kind.time_mode = TimeMode::Follows;
     kind.has_handover_state = true;
     kind.has_control_socket = true;
+    kind.socket_name = |spec| Some(proxy_name(spec));
     // Its requests may need the other engines, which also receive its records.
     kind.drain_order = Some(0);
     kind.inlet = Some(qd_core::inlet::InletKind::Endpoints);
@@ -91,11 +92,17 @@ pub(crate) const KIND: PaneKind = {
     kind
 };
 
+/// The name of the proxy in a pane without a name.
+pub(crate) const DEFAULT_NAME: &str = "proxy";
 /// How long requests may take to finish when the pane closes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(DRAIN_TIMEOUT.as_secs() + 1);
 
 type Context = qd_kit::Context<ProxyView>;
+
+fn proxy_name(spec: &PaneSpec) -> &str {
+    spec.name.as_deref().unwrap_or(DEFAULT_NAME)
+}
 
 /// Sends the results of background tasks to the status line.
 #[derive(Clone)]
@@ -166,7 +173,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     settings::apply(&spec.args, source.as_ref(), &mut loaded.plan, &session)?;
     let example = status::forward_example(&loaded.plan);
 
-    let name = spec.name.as_deref().unwrap_or("proxy");
+    let name = proxy_name(spec);
     let config = EngineConfig {
         plan: loaded.plan,
         options: Options { workers: 1 },

@@ -66,6 +66,7 @@ pub(crate) const KIND: PaneKind = {
     kind.time_mode = TimeMode::Recorded;
     kind.has_handover_state = true;
     kind.has_control_socket = true;
+    kind.socket_name = |spec| Some(options::vm_id(spec));
     kind.drain_order = None;
     kind.needs_confirmation = |spec| spec.args.contains_key("image");
     kind.choice.list = Some("guests");

@@ -3,6 +3,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use qd_command::control::DEFAULT_VM;
 use qd_kit::{Field, FieldKind};
 use qd_mux::PaneSpec;
 use qd_pane::{PaneTemplate, Refused, base_dir, option, view::refused};
@@ -147,6 +148,20 @@ pub(super) fn check_combination(spec: &PaneSpec) -> Result<(), Refused> {
     }
 }
 
+/// Returns the name of the pane's VM: its `id`, else the pane's name, else a default.
+pub(super) fn vm_id(spec: &PaneSpec) -> &str {
+    let has_source = ["config", "snapshot", "api-sock"]
+        .iter()
+        .any(|key| option(spec, key).is_some());
+    let default = if has_source || has_kernel(spec) {
+        "vm"
+    } else {
+        DEFAULT_VM
+    };
+    let pane_name = spec.name.as_deref().filter(|name| names::check(name).is_ok());
+    option(spec, "id").or(pane_name).unwrap_or(default)
+}
+
 pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, Refused> {
     let (value, base) = (|key: &str| option(spec, key), base_dir(spec));
     let config = has_kernel(spec).then(|| quick_config(value, &base));
@@ -165,8 +180,7 @@ pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, Refused> {
     let is_demo = matches!(source, Source::Demo(_));
     // A demo guest that is never shown should use no CPU.
     let starts_when_shown = is_demo && value("autostart") != Some("true");
-    let id = value("id").or(spec.name.as_deref().filter(|name| names::check(name).is_ok()));
-    let id = id.unwrap_or(if is_demo { "demo" } else { "vm" }).to_owned();
+    let id = vm_id(spec).to_owned();
     names::check(&id)?;
     let spec = VmSpec {
         id,

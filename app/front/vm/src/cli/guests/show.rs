@@ -90,8 +90,9 @@ fn schema() -> qd_core::Schema {
 /// `qd vm ls`. Without `--all`, other guests appear only in an unfiltered table on a terminal.
 pub(crate) fn list(is_all: bool, as_json: bool, only: &FilterArgs) -> Result<(), Failure> {
     let mut scanner = Scanner::default();
-    let has_others = !is_all && io::stderr().is_terminal() && scanner.may_have_guests();
-    if is_all || has_others && !as_json && io::stdout().is_terminal() && only.texts()?.is_empty() {
+    let has_others = !is_all && scanner.may_have_guests();
+    let is_for_user = !as_json && io::stdout().is_terminal() && io::stderr().is_terminal();
+    if is_all || has_others && is_for_user && only.texts()?.is_empty() {
         return list_all(scanner, as_json, only);
     }
     manage::list(as_json, only)?;
