@@ -18,7 +18,7 @@ from containerlib import Checks
 from screen import start
 from session import QD, Session, enter_home, qd, until
 
-RELEASE = "84a136d9"
+RELEASE = "074d8674"
 REPOSITORY = Path(__file__).resolve().parents[2]
 MAX_WRITES = 10_000
 LAYOUT = """layout {

@@ -19,7 +19,7 @@ use anyhow::Result;
 
 use promises::Snapshot;
 
-const RELEASES: [&str; 2] = ["fe26cdc3", "84a136d9"];
+const RELEASES: [&str; 3] = ["fe26cdc3", "84a136d9", "074d8674"];
 
 fn snapshot(checkout: &Path) -> Result<Snapshot> {
     Ok(promises::promises(&modules::Modules::read(checkout)?))

@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 
 use super::DIR;
 use crate::{
-    harness::{House, PATIENCE, until},
+    harness::{House, PATIENCE, installed, until},
     kv_cli::serve,
     logs_cli::Beside,
     proxy::ask,
     worker::Dev,
 };
 
-const RELEASES: [&str; 3] = ["0.1.0", "fe26cdc3", "84a136d9"];
+const RELEASES: [&str; 4] = ["0.1.0", "fe26cdc3", "84a136d9", "074d8674"];
 
 fn unpacked() -> impl Iterator<Item = House> {
     unpacked_since(RELEASES[0])
@@ -160,6 +160,79 @@ fn an_image_store() {
         let house = house.env("QD_IMAGE_DIR", dir.to_str().unwrap());
         let images: Vec<Value> = serde_json::from_str(&house.ok(&["image", "ls", "--json"])).unwrap();
         assert_eq!(Vec::from_iter(images.iter().map(|image| &image["size"])), [10240]);
+    }
+}
+
+#[test]
+fn the_identities_of_a_stores_nodes() {
+    for house in unpacked_since("074d8674") {
+        let emptied = house.path().join("kv/3");
+        std::fs::remove_dir_all(&emptied).unwrap();
+        std::fs::create_dir(&emptied).unwrap();
+        let (_server, address) = serve(&house, "--data kv");
+        until("the emptied node to be refused", || {
+            let output = house.run(&["kv", "status", "--json", "--pd", &address]);
+            let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+            let states = Value::from_iter(status["nodes"].as_array()?.iter().map(|node| node["state"].clone()));
+            (states == json!(["up", "up", "failed"])).then_some(())
+        });
+        check_keys(&house, &address);
+    }
+}
+
+#[test]
+fn the_facts_of_a_host() {
+    for house in unpacked_since("074d8674") {
+        for file in ["watched/facts.json", "watched/watched.qdb", "watched/watched.db"] {
+            let findings: Vec<Value> =
+                serde_json::from_str(&house.ok(&["host", "findings", "--json", "--file", file])).unwrap();
+            let full = findings.iter().find(|finding| finding["rule"] == "disk-full").unwrap();
+            assert_eq!(
+                json!([full["subject"], full["culprit_name"]]),
+                json!(["/srv/data", "sleep"]),
+                "{file}"
+            );
+            let report = house.ok(&["host", "report", "--file", file]);
+            assert!(report.contains("/srv/data/orders.csv"), "{file}: {report}");
+        }
+    }
+}
+
+#[test]
+fn the_log_lines_of_a_bundle() {
+    for house in unpacked_since("074d8674") {
+        let lines = house.ok(&["records", "-f", "watched/watched.qdb", "--show", "logs.json"]);
+        assert!(
+            (1..=300).all(|n| lines.contains(&format!("stored line {n} of 300"))),
+            "{lines}"
+        );
+    }
+}
+
+#[test]
+fn the_bundle_of_a_fleet() {
+    for house in unpacked_since("074d8674") {
+        let records = house.ok(&["records", "-f", "watched/fleet.qdb", "-n", "0", "--json", "host:web1"]);
+        let fields = |line| serde_json::from_str::<Value>(line).unwrap()["fields"].take();
+        let mut all = records.lines().map(fields);
+        assert!(
+            all.any(|fields| fields["event"] == "finding-began" && fields["rule"] == "disk-full"),
+            "{records}"
+        );
+    }
+}
+
+#[test]
+fn a_build_cache() {
+    if !installed("npm") {
+        return;
+    }
+    for house in unpacked_since("074d8674") {
+        // Other versions of the tools may give another key, and the task then runs again.
+        let log = house.ok(&["build", "--cwd", "built"]);
+        assert!(log.contains("built-42"), "{log}");
+        let output = std::fs::read_to_string(house.path().join("built/lib/dist/out")).unwrap();
+        assert_eq!(output, "stored\n");
     }
 }
 
