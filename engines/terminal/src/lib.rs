@@ -28,6 +28,7 @@ pub use holder::{
 };
 pub use keys::{KeyModes, ModifyOtherKeys, encode_key};
 pub use mouse::encode_mouse;
+pub use program::ResolvedProgram;
 pub use pty::{
     ExitStatus, Focus, ReadOutcome, ReadStatus, RestoreMode, SpawnSpec, Tap, Terminal, WRITE_QUEUE_MAX, kill_orphans,
     reap_orphans,

@@ -24,7 +24,7 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CHECKPOINT_FORM, Checkpoint, ScrollbackLimits, TerminalError, Vt, VtEvent,
+    CHECKPOINT_FORM, Checkpoint, ResolvedProgram, ScrollbackLimits, TerminalError, Vt, VtEvent,
     holder::{InheritedTerminal, Link},
     split_blocks,
     store::{RecoveredState, ReplyState, Step, Store},
@@ -173,7 +173,12 @@ impl Terminal {
     /// Starts a child on a new PTY, as a session leader with the PTY as its controlling terminal.
     /// Fails if no PTY is available or the program cannot be run.
     pub fn spawn(spec: &SpawnSpec) -> Result<Self, TerminalError> {
-        let (master, pid) = open(spec)?;
+        Self::spawn_resolved(spec, &spec.resolve()?)
+    }
+
+    /// Like [`Terminal::spawn`], without waiting for a file system.
+    pub fn spawn_resolved(spec: &SpawnSpec, resolved: &ResolvedProgram) -> Result<Self, TerminalError> {
+        let (master, pid) = open(spec, resolved)?;
         Ok(Self::new(Vt::new(size_of(spec), spec.scrollback), master, pid))
     }
 
@@ -181,7 +186,26 @@ impl Terminal {
     /// is returned later in [`crate::InheritedTerminal`].
     /// Fails if no PTY is available, the program cannot be run, or the holder is gone.
     pub fn spawn_held(link: &Link, meta: u32, spec: &SpawnSpec) -> Result<Self, TerminalError> {
-        let (key, pid, master, store) = link.spawn(meta, spec)?;
+        Self::spawn_through(link, meta, spec, None)
+    }
+
+    /// Like [`Terminal::spawn_held`], but neither this process nor the holder waits for a file system.
+    pub fn spawn_held_resolved(
+        link: &Link,
+        meta: u32,
+        spec: &SpawnSpec,
+        resolved: &ResolvedProgram,
+    ) -> Result<Self, TerminalError> {
+        Self::spawn_through(link, meta, spec, Some(resolved.clone()))
+    }
+
+    fn spawn_through(
+        link: &Link,
+        meta: u32,
+        spec: &SpawnSpec,
+        resolved: Option<ResolvedProgram>,
+    ) -> Result<Self, TerminalError> {
+        let (key, pid, master, store) = link.spawn(meta, spec, resolved)?;
         let size = size_of(spec);
         let store = Store::new(store, size).map_err(store_error)?;
         let mut term = Self::new(Vt::new(size, spec.scrollback), master, Pid::from_raw(pid));

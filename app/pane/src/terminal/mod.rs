@@ -9,7 +9,7 @@ use qd_frame::Frame;
 use qd_mux::{Action, CopyKeys, PaneId};
 use qd_search_source::{Source, Text};
 use qd_terminal::{
-    ExitStatus, Focus as TermFocus, InheritedTerminal, Link, LinkError, Progress, ReadOutcome, ReadStatus, RestoreMode,
+    ExitStatus, Focus as TermFocus, InheritedTerminal, Link, LinkError, Progress, ReadOutcome, ReadStatus, ResolvedProgram, RestoreMode,
     Rgb, Scheme, SpawnSpec, Terminal, TerminalError, VtEvent,
 };
 use qd_tty::{InputEvent, Mods, MouseEvent, Rect, Size};
@@ -19,6 +19,7 @@ use self::damage::DamageTracker;
 use crate::{
     Cursor, Focus, Pane, PaneEvent, Refused, Screen,
     screen::{self, ProgramState, ScreenView},
+    view::refused,
 };
 
 /// The configurable behaviour of a terminal pane.
@@ -50,16 +51,16 @@ pub enum ProcessOwner {
 }
 
 impl ProcessOwner {
-    fn spawn(&self, spec: &SpawnSpec) -> Result<Terminal, Refused> {
+    fn spawn(&self, spec: &SpawnSpec, resolved: &ResolvedProgram) -> Result<Terminal, Refused> {
         match self {
-            Self::Own => Terminal::spawn(spec),
-            Self::Holder(link, meta) => match Terminal::spawn_held(link, *meta, spec) {
+            Self::Own => Terminal::spawn_resolved(spec, resolved),
+            Self::Holder(link, meta) => match Terminal::spawn_held_resolved(link, *meta, spec, resolved) {
                 // A session that has lost its holder starts programs itself.
-                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => Terminal::spawn(spec),
+                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => Terminal::spawn_resolved(spec, resolved),
                 other => other,
             },
         }
-        .map_err(|e| Refused(e.to_string()))
+        .map_err(refused)
     }
 }
 
@@ -89,10 +90,42 @@ pub struct TerminalPane {
 impl TerminalPane {
     /// Starts the program of `spec`. Fails when it cannot be started.
     pub fn spawn(spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Result<Self, Refused> {
-        let term = owner.spawn(&spec)?;
+        let resolved = spec.resolve().map_err(refused)?;
+        Self::spawn_resolved(spec, &resolved, options, owner)
+    }
+
+    /// Like [`TerminalPane::spawn`], without waiting for a file system.
+    pub fn spawn_resolved(
+        spec: SpawnSpec,
+        resolved: &ResolvedProgram,
+        options: TerminalOptions,
+        owner: ProcessOwner,
+    ) -> Result<Self, Refused> {
+        let term = owner.spawn(&spec, resolved)?;
         let mut pane = Self::new(term, spec, options, owner);
         pane.damage = DamageTracker::at_start();
         Ok(pane)
+    }
+
+    /// Returns the parameters with which its program was started.
+    #[must_use]
+    pub fn spawn_spec(&self) -> &SpawnSpec {
+        &self.spec
+    }
+
+    /// Like [`Pane::restart`], with the files of [`TerminalPane::spawn_spec`], and so without waiting for them.
+    pub fn restart_resolved(&mut self, resolved: &ResolvedProgram) -> Result<(), Refused> {
+        if self.exit.is_none() {
+            self.term.hangup();
+        }
+        let mut spec = self.spec.clone();
+        spec.size = self.size;
+        self.term = self.owner.spawn(&spec, resolved)?;
+        self.exit = None;
+        self.damage = DamageTracker::at_start();
+        self.is_view_stale = true;
+        self.view.reset();
+        Ok(())
     }
 
     /// Takes over a terminal from the previous server. Fails when its saved state cannot be read.
@@ -527,17 +560,8 @@ impl Pane for TerminalPane {
     }
 
     fn restart(&mut self) -> Result<(), Refused> {
-        if self.exit.is_none() {
-            self.term.hangup();
-        }
-        let mut spec = self.spec.clone();
-        spec.size = self.size;
-        self.term = self.owner.spawn(&spec)?;
-        self.exit = None;
-        self.damage = DamageTracker::at_start();
-        self.is_view_stale = true;
-        self.view.reset();
-        Ok(())
+        let resolved = self.spec.resolve().map_err(refused)?;
+        self.restart_resolved(&resolved)
     }
 
     fn upgrade_blocker(&self) -> Option<String> {

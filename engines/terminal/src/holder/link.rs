@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::wire::{FromHolder, RecvOutcome, ToHolder, Wait, receive, send};
-use crate::{ExitStatus, SpawnSpec};
+use crate::{ExitStatus, ResolvedProgram, SpawnSpec};
 
 /// An error on the connection to the holder.
 #[derive(Debug, thiserror::Error)]
@@ -221,13 +221,13 @@ impl Link {
     }
 
     /// Starts a program on a new PTY. Returns the key, the PID, the master and the store.
-    pub(crate) fn spawn(&self, meta: u32, spec: &SpawnSpec) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
+    pub(crate) fn spawn(&self, meta: u32, spec: &SpawnSpec, resolved: Option<ResolvedProgram>) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
         let mut exits = self.exits();
         if exits.gone {
             return Err(LinkError::Gone);
         }
         let spec = spec.clone();
-        send(&self.inner.socket, &ToHolder::Spawn { meta, spec }, &[])?;
+        send(&self.inner.socket, &ToHolder::Spawn { meta, spec, resolved }, &[])?;
         loop {
             match receive(&self.inner.socket, Wait::Yes)? {
                 RecvOutcome::Message(FromHolder::Spawned { key, pid }, fds) => {

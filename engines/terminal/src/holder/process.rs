@@ -21,7 +21,7 @@ use rustix::{
 use signal_hook::consts::SIGCHLD;
 
 use super::wire::{FromHolder, RecvOutcome, ToHolder, Wait, pair, receive, send};
-use crate::{ExitStatus, SpawnSpec, pty, store};
+use crate::{ExitStatus, ResolvedProgram, SpawnSpec, pty, store};
 
 /// Time a child gets to exit after its terminal is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -317,7 +317,7 @@ impl Holder {
                 }
             };
             match message {
-                ToHolder::Spawn { meta, spec } => self.spawn(&server.link, meta, spec),
+                ToHolder::Spawn { meta, spec, resolved } => self.spawn(&server.link, meta, spec, resolved),
                 ToHolder::Release { key } => self.release(key),
                 ToHolder::Ready => {
                     server.ready = true;
@@ -335,8 +335,10 @@ impl Holder {
         }
     }
 
-    fn spawn(&mut self, link: &OwnedFd, meta: u32, spec: SpawnSpec) {
-        let made = pty::open(&spec)
+    fn spawn(&mut self, link: &OwnedFd, meta: u32, spec: SpawnSpec, resolved: Option<ResolvedProgram>) {
+        let made = resolved
+            .map_or_else(|| spec.resolve(), Ok)
+            .and_then(|resolved| pty::open(&spec, &resolved))
             .map_err(|e| e.to_string())
             .and_then(|(master, pid)| match (store::file(), pid) {
                 (Ok(store), Some(pid)) => Ok((move_above_limit(master), move_above_limit(store), pid)),

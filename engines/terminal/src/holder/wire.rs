@@ -16,7 +16,7 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{ExitStatus, SpawnSpec};
+use crate::{ExitStatus, ResolvedProgram, SpawnSpec};
 
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
 const MAX_FDS: usize = 4;
@@ -25,7 +25,13 @@ const MAX_FDS: usize = 4;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToHolder {
     /// Spawns a terminal for the pane `meta`.
-    Spawn { meta: u32, spec: SpawnSpec },
+    Spawn {
+        meta: u32,
+        spec: SpawnSpec,
+        /// Without it, the holder looks for the files itself.
+        #[serde(default)]
+        resolved: Option<ResolvedProgram>,
+    },
     /// Closes a terminal. Its child is killed if it ignores the hangup.
     Release { key: u64 },
     /// The server is ready. From now on it is restarted if it exits.
