@@ -13,9 +13,9 @@ use qd_ui::Role;
 
 use crate::{Cursor, Focus, Pane, PaneKind, Refused, kind::OpenContext, resource::SessionHooks};
 
-pub(crate) const KIND: PaneKind = PaneKind::new("test", "counts, and crashes on p (engine) and d (drawing)", open);
+pub(crate) const KIND: PaneKind = PaneKind::threaded("test", "counts, and crashes on p (engine) and d (drawing)", open);
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let source = SourceId::new(spec.name.as_deref().unwrap_or("test"));
     let policy = Policy {
         restart: Restart::Never,

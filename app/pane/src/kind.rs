@@ -42,6 +42,16 @@ pub struct PaneTemplate {
 }
 
 type OpenPane = fn(&OpenContext<'_>, &PaneSpec) -> Result<Box<dyn Pane>, Refused>;
+type OpenSendPane = fn(&OpenContext<'_>, &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused>;
+
+/// The function that opens the panes of a kind.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum OpenFunction {
+    /// It runs on the thread that will use the pane.
+    Local(OpenPane),
+    /// It may run on any thread.
+    Threaded(OpenSendPane),
+}
 
 /// A kind of pane.
 #[derive(Debug, Clone, Copy)]
@@ -93,12 +103,23 @@ pub struct PaneKind {
     pub time_mode_override: fn(&PaneSpec) -> Option<TimeMode>,
     /// See [`PaneKind::waits_when_restored`].
     pub needs_confirmation: fn(&PaneSpec) -> bool,
-    pub(crate) open: OpenPane,
+    pub(crate) open: OpenFunction,
 }
 
 impl PaneKind {
-    /// Creates a kind that is always live and has no state to hand over.
+    /// Creates a kind that is always live and has no state to hand over. `open` runs on a thread of its own, which ends
+    /// when it returns, so it may wait for files.
+    pub const fn threaded(name: &'static str, description: &'static str, open: OpenSendPane) -> Self {
+        Self::with_function(name, description, OpenFunction::Threaded(open))
+    }
+
+    /// Like [`PaneKind::threaded`], for a pane that is not [`Send`]. `open` runs on the session's thread, so it must not
+    /// use files.
     pub const fn new(name: &'static str, description: &'static str, open: OpenPane) -> Self {
+        Self::with_function(name, description, OpenFunction::Local(open))
+    }
+
+    const fn with_function(name: &'static str, description: &'static str, open: OpenFunction) -> Self {
         Self {
             name,
             description,

@@ -14,6 +14,7 @@ mod frozen;
 mod history;
 mod kind;
 pub mod log_scheme;
+mod opener;
 mod pane;
 mod registry;
 mod resource;
@@ -33,6 +34,7 @@ pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recor
 pub use kind::{
     Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
 };
+pub use opener::PaneOpener;
 pub use pane::{Export, Pane, part_id, unsupported};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};
 pub use registry::{ChannelProvider, PaneRegistry, ProcessLogs, SessionSearch, TestKinds, panic_message};

@@ -15,9 +15,12 @@ use qd_search_source::Source;
 use qd_tty::Size;
 
 use crate::{
-    Fronts, OpenContext, Pane, PaneContext, PaneKind, PendingLoads, Recording, Refused, choice::Chooser, extension,
+    Fronts, Pane, PaneContext, PaneKind, PaneOpener, PendingLoads, Recording, Refused, choice::Chooser, extension,
     kind::SharedValues,
 };
+
+/// How long the runtime's threads may take to end. One that is blocked on a hung mount never does.
+const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 type OpenSearch =
     fn(&PaneRegistry, Vec<Arc<dyn Source>>, Arc<dyn Source>, PathBuf) -> Result<Box<dyn Pane + Send>, Refused>;
@@ -67,7 +70,7 @@ pub struct PaneRegistry {
     time: TimeCursor,
     engines: OnceLock<Engines>,
     bus: Arc<Bus>,
-    shared: SharedValues,
+    shared: Arc<SharedValues>,
     loads: PendingLoads,
 }
 
@@ -97,7 +100,7 @@ impl PaneRegistry {
             time,
             engines: OnceLock::new(),
             bus,
-            shared: SharedValues::default(),
+            shared: Arc::default(),
             loads: PendingLoads::default(),
         }
     }
@@ -179,13 +182,21 @@ impl PaneRegistry {
     /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`. Fails when the kind is
     /// unknown, an option is invalid, or the engine cannot be started.
     pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
-        self.open(spec, size, outlet, None, None)
+        self.opener(spec, size, outlet)?.open(spec)
     }
 
     /// Opens a pane as the list from which a user chooses for another. Its records have its own kind as their
     /// source, so the pipes and alerts of that other pane do not get them.
     pub fn make_list(&self, spec: &PaneSpec, size: Size, chooser: Chooser) -> Result<Box<dyn Pane>, Refused> {
-        self.open(spec, size, &self.bus.outlet(&spec.kind), None, Some(chooser))
+        self.list_opener(spec, size, chooser)?.open(spec)
+    }
+
+    /// Like [`PaneRegistry::opener`], for [`PaneRegistry::make_list`].
+    pub fn list_opener(&self, spec: &PaneSpec, size: Size, chooser: Chooser) -> Result<PaneOpener, Refused> {
+        Ok(PaneOpener {
+            chooser: Some(chooser),
+            ..self.opener(spec, size, &self.bus.outlet(&spec.kind))?
+        })
     }
 
     /// Opens a pane that shows its history in a recording, and neither reads nor changes this machine. Fails unless its
@@ -197,13 +208,27 @@ impl PaneRegistry {
         outlet: &Arc<Outlet>,
         recording: &Recording,
     ) -> Result<Box<dyn Pane>, Refused> {
+        self.replay_opener(spec, size, outlet, recording)?.open(spec)
+    }
+
+    /// Like [`PaneRegistry::opener`], for [`PaneRegistry::make_replayed`].
+    pub fn replay_opener(
+        &self,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        recording: &Recording,
+    ) -> Result<PaneOpener, Refused> {
         if !self
             .kind(&spec.kind)
             .is_some_and(|kind| kind.history.is_some() || kind.replays_records)
         {
             return Err(Refused(format!("a {} pane has no history to replay", spec.kind)));
         }
-        self.open(spec, size, outlet, Some(recording), None)
+        Ok(PaneOpener {
+            replay: Some(recording.clone()),
+            ..self.opener(spec, size, outlet)?
+        })
     }
 
     /// Returns the action that opens the logs of a running process in a new tab. `started` is its start time in ticks,
@@ -229,14 +254,9 @@ impl PaneRegistry {
         self.loads.any()
     }
 
-    fn open(
-        &self,
-        spec: &PaneSpec,
-        size: Size,
-        outlet: &Arc<Outlet>,
-        replay: Option<&Recording>,
-        chooser: Option<Chooser>,
-    ) -> Result<Box<dyn Pane>, Refused> {
+    /// Prepares [`PaneRegistry::make`] for another thread. Fails when the kind is unknown, or the engines' runtime cannot
+    /// be started.
+    pub fn opener(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<PaneOpener, Refused> {
         let Some(kind) = self.kind(&spec.kind) else {
             let known: Vec<String> = self.kinds().into_iter().map(|(name, _)| name).collect();
             let unknown = || format!("unknown pane kind `{}`: expected {}", spec.kind, known.join(", "));
@@ -245,22 +265,22 @@ impl PaneRegistry {
             ));
         };
         let engines = self.engines()?;
-        let context = OpenContext {
-            chooser,
-            runtime: engines.runtime.handle(),
-            supervisor: &engines.supervisor,
-            session: &self.context,
+        Ok(PaneOpener {
+            chooser: None,
+            function: kind.open,
+            runtime: engines.runtime.handle().clone(),
+            supervisor: engines.supervisor.clone(),
+            session: self.context.clone(),
             fronts: self.fronts,
-            bus: &self.bus,
+            bus: Arc::clone(&self.bus),
             wake: Arc::clone(&self.wake),
             time: self.time.clone(),
             size,
-            outlet,
-            shared: &self.shared,
-            loads: &self.loads,
-            replay,
-        };
-        (kind.open)(&context, spec)
+            outlet: Arc::clone(outlet),
+            shared: Arc::clone(&self.shared),
+            loads: self.loads.clone(),
+            replay: None,
+        })
     }
 
     /// Opens a search over the sources of the open panes, the shell's history, the files below `root`, and `past`, in that
@@ -319,8 +339,21 @@ impl PaneRegistry {
 
     /// Stops every engine, each within `deadline`.
     pub fn shut_down(&self, deadline: Duration) {
-        if let Some(e) = self.engines.get() {
-            e.supervisor.shutdown_blocking(deadline);
+        let Some(engines) = self.engines.get() else { return };
+        let (supervisor, (sender, stopped)) = (engines.supervisor.clone(), std::sync::mpsc::channel());
+        engines.runtime.spawn(async move {
+            supervisor.shutdown(deadline).await;
+            let _gave_up = sender.send(());
+        });
+        // The runtime's own timers stand still if all of its threads are blocked on a hung mount.
+        let _timed_out = stopped.recv_timeout(deadline * 2 + RUNTIME_STOP_TIMEOUT);
+    }
+}
+
+impl Drop for PaneRegistry {
+    fn drop(&mut self) {
+        if let Some(engines) = self.engines.take() {
+            engines.runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
         }
     }
 }

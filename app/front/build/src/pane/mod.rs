@@ -30,7 +30,7 @@ const FIELDS: &[Field] = &[
 ];
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("build", "builds of turbo.json and BUCK projects", open);
+    let mut kind = PaneKind::threaded("build", "builds of turbo.json and BUCK projects", open);
     kind.options = Some(&["path", "socket", "targets"]);
     kind.templates = &[PaneTemplate {
         name: "build",
@@ -61,7 +61,7 @@ enum Action {
     Input(String),
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let (mut options, mut config) = (BuildOptions::default(), EngineConfig::default());
     let targets = option(spec, "targets").unwrap_or_default();
     options.targets.extend(targets.split_whitespace().map(str::to_owned));

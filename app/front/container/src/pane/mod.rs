@@ -34,7 +34,7 @@ use actions::Action;
 use resources::ResourceList;
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("container", "Docker, Podman and local containers", open);
+    let mut kind = PaneKind::threaded("container", "Docker, Podman and local containers", open);
     kind.options = Some(&["endpoint", "read-only", "toolbox"]);
     kind.templates = &[PaneTemplate {
         name: "containers",
@@ -138,7 +138,7 @@ struct ContainerView {
     version: u64,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let endpoint = option(spec, "endpoint").map(str::to_owned);
     let read_only = option(spec, "read-only").unwrap_or("false");
     let invalid = |_| {

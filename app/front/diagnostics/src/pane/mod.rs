@@ -55,7 +55,7 @@ const TABS: &[Tab] = &[
 ];
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("diagnostics", "lint findings and compiler errors, with fixes", open);
+    let mut kind = PaneKind::threaded("diagnostics", "lint findings and compiler errors, with fixes", open);
     kind.options = Some(&["path", "ruff"]);
     kind.templates = &[PaneTemplate {
         name: "diagnostics",
@@ -77,7 +77,7 @@ pub(crate) const KIND: PaneKind = {
     kind
 };
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let path = base_dir(spec).join(qd_os::path::expand(option(spec, "path").unwrap_or(".")));
     let refuse = |error: std::io::Error| Refused(format!("cannot check {}: {error}", path.display()));
     let root: Arc<Path> = path.join(".").canonicalize().map_err(refuse)?.into();

@@ -17,7 +17,7 @@ use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base
 use crate::cli::args::parse_timeout;
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("fleet", "many hosts at once, through ssh", open);
+    let mut kind = PaneKind::threaded("fleet", "many hosts at once, through ssh", open);
     kind.facts = Some(qd_diagnosis_store::FLEET_STREAM);
     kind.options = Some(&[
         "ansible_env",
@@ -126,7 +126,7 @@ fn ansible_context(spec: &PaneSpec) -> AnsibleContext {
     context
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let paths = |key| Vec::from_iter(lines(spec, key).map(|path| base_dir(spec).join(qd_os::path::expand(path))));
     let mut selection = Selection::default();
     selection.patterns = lines(spec, "hosts")

@@ -37,7 +37,7 @@ use rows::List;
 use source::HostSource;
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("host", "this machine: its problems, processes, disks and sockets", open);
+    let mut kind = PaneKind::threaded("host", "this machine: its problems, processes, disks and sockets", open);
     kind.options = Some(&[]);
     kind.templates = &[PaneTemplate {
         name: "host",
@@ -148,7 +148,7 @@ struct HostView {
     revealed: Option<hooks::FindingRecord>,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     // The names of the command line's tables are accepted too.
     let (alias, panel) = match option(spec, "view") {
         Some("filesystems") => (Some("disks"), None),

@@ -19,7 +19,7 @@ use qd_why_view::{Transcript, parse_target, plain_text, printable_target};
 use super::worker::{Event, Worker};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("why", "why a URL, port or service fails or is slow", open);
+    let mut kind = PaneKind::threaded("why", "why a URL, port or service fails or is slow", open);
     kind.options = Some(&["passive", "requested", "since", "started", "target", "until"]);
     // The pane asks for the target itself, so that a URL's password is not saved among its options.
     kind.templates = &[PaneTemplate {
@@ -66,7 +66,7 @@ struct WhyView {
     wake: Wake,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let now = qd_kit::now().at;
     let invalid = |key: &str, reason: &str| Refused(format!("invalid `{key}` option: {reason}"));
     let time = |key| {

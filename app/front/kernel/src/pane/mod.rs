@@ -21,7 +21,7 @@ use qd_ui::Role;
 use rows::{EntryList, Item};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("kernel", "the kernel's log, reports, taint flags and modules", open);
+    let mut kind = PaneKind::threaded("kernel", "the kernel's log, reports, taint flags and modules", open);
     kind.options = Some(&["file", "vm"]);
     kind.templates = &[PaneTemplate {
         name: "kernel",
@@ -74,7 +74,7 @@ enum Action {
     Reload,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let source = match (option(spec, "file"), option(spec, "vm"), &context.session.sockets) {
         (Some(_), Some(_), _) => return Err(Refused("a kernel pane takes `file` or `vm`, not both".to_owned())),
         (Some(file), None, _) => Source::from_path(base_dir(spec).join(file)),

@@ -37,7 +37,7 @@ use rows::{Item, ObjectList};
 use sheet::{Sheet, SheetKind};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("kube", "the pods and other resources of a Kubernetes cluster", open);
+    let mut kind = PaneKind::threaded("kube", "the pods and other resources of a Kubernetes cluster", open);
     kind.options = Some(&[
         "context",
         "kubeconfig",
@@ -133,7 +133,7 @@ pub(crate) struct KubeView {
     version: u64,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     Ok(Box::new(open_resources(context, spec)?))
 }
 

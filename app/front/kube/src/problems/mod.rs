@@ -20,7 +20,7 @@ use crate::pane::{self, KubePane, KubeView};
 use view::ProblemsView;
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new(pane::KIND.name, pane::KIND.description, open);
+    let mut kind = PaneKind::threaded(pane::KIND.name, pane::KIND.description, open);
     kind.facts = Some(qd_diagnosis_store::KUBE_STREAM);
     kind.templates = pane::KIND.templates;
     kind.options = pane::KIND.options;
@@ -43,7 +43,7 @@ struct ClusterPane {
     tab_area: Rect,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let shows_problems = option(spec, "view").is_some_and(|name| name.eq_ignore_ascii_case(ProblemsView::NAME));
     let (mut resources_spec, mut problems_spec) = (spec.clone(), PaneSpec::default());
     if shows_problems {

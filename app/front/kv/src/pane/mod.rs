@@ -43,7 +43,7 @@ pub(crate) use value::key_text;
 use crate::{engine::StoreEngine, recording, verdict};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open);
+    let mut kind = PaneKind::threaded("kv", "a replicated key-value store: nodes, regions and keys", open);
     kind.options = Some(&[
         "allow",
         "ca",
@@ -139,7 +139,7 @@ struct KvView {
     key_to_open: Option<Vec<u8>>,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     if spec.args.contains_key("redis") {
         return crate::redis::pane::open(context, spec);
     }

@@ -71,7 +71,7 @@ const TEMPLATE: PaneTemplate = PaneTemplate {
 };
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("logs", "log files and streams, followed, filtered and searched", open);
+    let mut kind = PaneKind::threaded("logs", "log files and streams, followed, filtered and searched", open);
     kind.options = Some(&[
         "date_order",
         "encoding",
@@ -156,7 +156,7 @@ struct LogView {
 }
 
 /// Opens the `path` options. Without any it opens the machine's logs, or nothing if those are unreadable.
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     if service_list::is_requested(spec) {
         return service_list::open(context, spec);
     }

@@ -83,7 +83,7 @@ pub(super) fn is_requested(spec: &PaneSpec) -> bool {
     option(spec, "services").is_some_and(|value| value != "false")
 }
 
-pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     if option(spec, "services") != Some("true")
         || spec.args.contains_key("service")
         || !super::sources::locations(spec).is_empty()

@@ -31,7 +31,7 @@ use components::{Item, RateHistory};
 use tap::{Entry, EventTap};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("pipeline", "a log pipeline: components, wiring and events", open);
+    let mut kind = PaneKind::threaded("pipeline", "a log pipeline: components, wiring and events", open);
     kind.options = Some(&["config"]);
     kind.templates = &[PaneTemplate {
         name: "pipeline",
@@ -94,7 +94,7 @@ enum Action {
     Reload,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let source = context.outlet.source();
     let (origin, data_dir) = config::origin(spec, source.as_str());
     config::check_exists(&origin)?;

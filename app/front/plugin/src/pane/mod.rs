@@ -17,7 +17,7 @@ const LOCATION: &str = "location";
 const RESTART: &str = "restart the plugin";
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("plugin", "a zellij plugin", open);
+    let mut kind = PaneKind::threaded("plugin", "a zellij plugin", open);
     kind.templates = &[PaneTemplate {
         name: "zellij plugin",
         description: "run one of zellij's WebAssembly plugins",
@@ -33,7 +33,7 @@ pub(crate) const KIND: PaneKind = {
     kind
 };
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let missing = || Refused("a plugin pane needs the option `location`, such as file:plugin.wasm".to_owned());
     let mut config = PluginConfig::default();
     config.location = option(spec, LOCATION).ok_or_else(missing)?.to_owned();

@@ -29,7 +29,7 @@ const ALLOW_HOST_PATH: Field = Field::new(
 const PLAIN_HTTP: Field = Field::new("plain-http", BOOLEAN, "Pull images without TLS (default: false)");
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("pod", "WASI pods, from a manifest or as a node of a cluster", open);
+    let mut kind = PaneKind::threaded("pod", "WASI pods, from a manifest or as a node of a cluster", open);
     kind.options = Some(&[
         "allow-client",
         "allow-host-path",
@@ -106,7 +106,7 @@ enum Action {
     Send(Command),
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let config = HostConfig::from_options(&spec.args, &base_dir(spec), &state_dir(spec, "node"));
     let config = config.map_err(refused)?;
     let first_file = config.files().first();

@@ -28,7 +28,7 @@ const fn probe_field(names: &'static [&'static str], help: &'static str) -> Fiel
 }
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("probe", "an eBPF probe: events, HTTP requests or a CPU profile", open);
+    let mut kind = PaneKind::threaded("probe", "an eBPF probe: events, HTTP requests or a CPU profile", open);
     kind.options = Some(&[
         "budget",
         "cgroup",
@@ -102,7 +102,7 @@ fn copy<V: View>(text: &str, cx: &mut Context<V>) {
     cx.info("copied");
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     match option(spec, "probe").unwrap_or("exec") {
         "http" => http::open(context, spec),
         "profile" => profile::open(context, spec),

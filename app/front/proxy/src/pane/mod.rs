@@ -46,7 +46,7 @@ use crate::settings;
 use metrics::Metrics;
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("proxy", "a proxy: its flows, routes, endpoints, connections", open);
+    let mut kind = PaneKind::threaded("proxy", "a proxy: its flows, routes, endpoints, connections", open);
     kind.options = Some(&[
         "admin",
         "allow",
@@ -150,7 +150,7 @@ struct ProxyView {
     _console: Option<console::Service>,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let (access, admin_access) = options::access(spec)?;
     let probe = options::probe(spec)?;
     let console = context.session.console.as_ref();

@@ -70,7 +70,7 @@ const TABS: &[Tab] = &[
 ];
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("search", "search and replace in files, as you type", open);
+    let mut kind = PaneKind::threaded("search", "search and replace in files, as you type", open);
     kind.options = Some(&["globs", "hidden", "path", "query", "regex", "types"]);
     kind.templates = &[PaneTemplate {
         name: "search files",
@@ -97,7 +97,7 @@ pub(crate) const KIND: PaneKind = {
 };
 
 /// Opens a search of `path`. The options `query`, `globs`, `types`, `regex` and `hidden` give the first query.
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let root = root_dir(spec)?;
     let config = Config {
         sources: vec![Arc::new(Files::indexed(&root).with_root_view())],

@@ -25,7 +25,7 @@ use feed::Feed;
 
 pub(crate) const KIND: PaneKind = {
     const DESCRIPTION: &str = "the rate, errors, latency and requests of this machine's services";
-    let mut kind = PaneKind::new("traffic", DESCRIPTION, open);
+    let mut kind = PaneKind::threaded("traffic", DESCRIPTION, open);
     kind.options = Some(&["idle", "source"]);
     kind.templates = &[PaneTemplate {
         name: "traffic",
@@ -93,7 +93,7 @@ struct TrafficView {
     wake: Wake,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let source = option(spec, "source").unwrap_or("auto");
     if !crate::SOURCES.contains(&source) {
         return Err(format!("invalid `source` option `{source}`: expected auto or logs").into());

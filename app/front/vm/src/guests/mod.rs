@@ -26,7 +26,7 @@ use qd_vm_external::Guest;
 use feed::{Feed, Sources};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("guests", "this machine's QEMU, libvirt and Firecracker guests", open);
+    let mut kind = PaneKind::threaded("guests", "this machine's QEMU, libvirt and Firecracker guests", open);
     kind.options = Some(&["below"]);
     kind.templates = &[PaneTemplate {
         name: "guests",
@@ -78,7 +78,7 @@ struct GuestsView {
     wake: Wake,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let below = qd_pane::option(spec, "below").map(|dir| qd_pane::base_dir(spec).join(dir));
     let sources = Sources {
         root: below.or_else(test_root),

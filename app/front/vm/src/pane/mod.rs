@@ -44,7 +44,7 @@ use console::VmConsole;
 use launch::{LaunchRequest, Preparation};
 
 pub(crate) const KIND: PaneKind = {
-    let mut kind = PaneKind::new("vm", "a microVM with its console, metrics and snapshots", open);
+    let mut kind = PaneKind::threaded("vm", "a microVM with its console, metrics and snapshots", open);
     kind.options = Some(&[
         "api-sock",
         "append",
@@ -125,7 +125,7 @@ struct VmView {
     upgrade_losses: Vec<String>,
 }
 
-fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let initial = options::parse(spec)?;
     let current = initial.spec.id.clone();
     let scope = qd_os::handover::scope().unwrap_or_default();

@@ -130,7 +130,7 @@ struct RedisView {
     command_column: usize,
 }
 
-pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     if let Some(other) = ["etcd", "pd"].into_iter().find(|name| option(spec, name).is_some()) {
         return Err(Refused(format!("`redis` and `{other}` cannot be set together")));
     }

@@ -54,7 +54,7 @@ struct HttpView {
     has_tls: bool,
 }
 
-pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let has_tls = match option(spec, "tls") {
         None | Some("false") => false,
         Some("true") => true,

@@ -71,7 +71,7 @@ enum Action {
     Copy,
 }
 
-pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let (store, directory) = (ProfileStore::default(), base_dir(spec));
     if option(spec, "budget").is_some() {
         return Err(Refused(
