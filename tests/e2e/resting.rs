@@ -140,12 +140,17 @@ fn records(house: &House, filter: &str) -> Vec<Value> {
 
 /// Returns the round of the server's loop in which it accepts a new client.
 fn round(house: &House) -> u64 {
+    let last_logged = || {
+        let log = house.log("main");
+        let (_, rest) = log.rsplit_once("a client connects round=")?;
+        rest.split_once('\n')?.0.trim().parse::<u64>().ok()
+    };
+    let before = last_logged();
     house.act("current-tab-info");
-    let log = house.log("main");
-    let (_, rest) = log
-        .rsplit_once("a client connects round=")
-        .expect("the server logs its rounds");
-    rest.split_whitespace().next().unwrap().parse().unwrap()
+    // The log is written in the background.
+    until("the server logs its round", || {
+        last_logged().filter(|round| Some(*round) > before)
+    })
 }
 
 /// Waits for a window of time with few rounds and no new record.

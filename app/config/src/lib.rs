@@ -90,24 +90,34 @@ impl LoadedConfig {
 /// Loads a configuration file. A missing file gives the defaults, and an unreadable one also gives a diagnostic.
 #[must_use]
 pub fn load(path: &Path) -> LoadedConfig {
-    let file = path.display().to_string();
-    let unreadable = |error: String| {
-        let mut report = Report::new(&file, "");
-        report.error(0..0, error, Some("using the defaults".to_owned()));
-        LoadedConfig {
-            diagnostics: report.finish(),
-            ..parse("", &file)
-        }
-    };
+    parse_read(read(path), path)
+}
+
+/// Reads a configuration file for [`parse_read`]. This is the only part of [`load`] that waits for the file system.
+pub fn read(path: &Path) -> std::io::Result<Vec<u8>> {
     // Read one byte past the limit, to detect an oversized file without reading an endless device.
     let limit = u64::try_from(scan::MAX_BYTES).map_or(u64::MAX, |max| max + 1);
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path)
-        .and_then(|f| std::io::Read::read_to_end(&mut std::io::Read::take(f, limit), &mut bytes));
-    match read {
+    std::io::Read::read_to_end(&mut std::io::Read::take(std::fs::File::open(path)?, limit), &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Parses the result of [`read`], as [`load`] does.
+#[must_use]
+pub fn parse_read(bytes: std::io::Result<Vec<u8>>, path: &Path) -> LoadedConfig {
+    let file = path.display().to_string();
+    match bytes {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => parse("", &file),
-        Err(e) => unreadable(format!("cannot read the file: {e}")),
-        Ok(_) => parse_bytes(&bytes, &file),
+        Err(e) => {
+            let mut report = Report::new(&file, "");
+            let hint = Some("using the defaults".to_owned());
+            report.error(0..0, format!("cannot read the file: {e}"), hint);
+            LoadedConfig {
+                diagnostics: report.finish(),
+                ..parse("", &file)
+            }
+        }
+        Ok(bytes) => parse_bytes(&bytes, &file),
     }
 }
 

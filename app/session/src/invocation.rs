@@ -10,6 +10,7 @@ use qd_proto::{ActionReply, ActionRequest};
 
 use crate::{
     error::{Error, Result},
+    files,
     settings::is_installed,
 };
 
@@ -101,7 +102,7 @@ pub(crate) fn resolve_named_paths(action: &mut Action, dir: &Path) {
         Action::Arrange(Arrange::OverrideLayout { from, .. } | Arrange::NewTab { from, .. }) => {
             if let LayoutSource::Named(name) = from
                 && !name.starts_with(['~', '$'])
-                && (name.contains('/') || name.ends_with(".kdl") && dir.join(&*name).exists())
+                && (name.contains('/') || name.ends_with(".kdl") && files::exists(dir.join(&*name)).unwrap_or(true))
             {
                 *name = join(name);
             }

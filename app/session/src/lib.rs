@@ -1,5 +1,5 @@
 //! The session server. It passes client input to the model and the panes, and sends each client the newest state. It
-//! must never block on a slow client, a program that floods or an engine that hangs.
+//! must never block on a slow client, a program that floods, an engine that hangs or a file.
 //!
 //! Each folder owns a part of the state, and `session` routes between them. No other module imports `session`.
 
@@ -8,6 +8,7 @@ mod chrome;
 mod clients;
 mod error;
 mod event_loop;
+mod files;
 mod invocation;
 mod overlays;
 mod panes;

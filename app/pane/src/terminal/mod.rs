@@ -9,8 +9,8 @@ use qd_frame::Frame;
 use qd_mux::{Action, CopyKeys, PaneId};
 use qd_search_source::{Source, Text};
 use qd_terminal::{
-    ExitStatus, Focus as TermFocus, InheritedTerminal, Link, LinkError, Progress, ReadOutcome, ReadStatus, ResolvedProgram, RestoreMode,
-    Rgb, Scheme, SpawnSpec, Terminal, TerminalError, VtEvent,
+    ExitStatus, Focus as TermFocus, InheritedTerminal, Link, LinkError, Progress, ReadOutcome, ReadStatus,
+    ResolvedProgram, RestoreMode, Rgb, Scheme, SpawnSpec, Terminal, TerminalError, VtEvent,
 };
 use qd_tty::{InputEvent, Mods, MouseEvent, Rect, Size};
 use qd_ui::{ResolvedTheme, pane_frame::Scroll};
@@ -56,7 +56,9 @@ impl ProcessOwner {
             Self::Own => Terminal::spawn_resolved(spec, resolved),
             Self::Holder(link, meta) => match Terminal::spawn_held_resolved(link, *meta, spec, resolved) {
                 // A session that has lost its holder starts programs itself.
-                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => Terminal::spawn_resolved(spec, resolved),
+                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => {
+                    Terminal::spawn_resolved(spec, resolved)
+                }
                 other => other,
             },
         }

@@ -10,7 +10,7 @@ use std::{
 use qd_sockets::{SocketDir, durable_dir};
 
 use super::Clients;
-use crate::{panes::AGENT_VARIABLE, process::shell_command, settings::Settings};
+use crate::{files, panes::AGENT_VARIABLE, process::shell_command, settings::Settings};
 
 const MAX_SOCKET_PATH: usize = 107;
 
@@ -65,12 +65,17 @@ impl AgentLink {
 impl Drop for AgentLink {
     fn drop(&mut self) {
         if let Some(link) = &self.path {
-            let _ = fs::remove_file(link);
+            let _ = files::with_path(link, |link| fs::remove_file(link));
         }
     }
 }
 
 fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
+    let target = target.to_owned();
+    files::with_path(link, move |link| write_link(link, &target))
+}
+
+fn write_link(link: &Path, target: &Path) -> io::Result<()> {
     SocketDir::open(link.parent().unwrap_or(link)).map_err(io::Error::other)?;
     let new = link.with_extension("agent.new");
     let _ = fs::remove_file(&new);
@@ -133,7 +138,7 @@ impl Clients {
             .chain(self.all.values().rev())
             .filter(|client| client.is_interactive())
             .filter_map(|client| client.agent.as_deref());
-        if let Some(agent) = agents.min_by_key(|agent| !agent.exists()) {
+        if let Some(agent) = agents.min_by_key(|agent| !files::exists(agent).unwrap_or(false)) {
             self.agent.point_at(agent);
         }
     }

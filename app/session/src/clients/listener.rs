@@ -6,10 +6,11 @@ use std::{
         fd::{AsFd, BorrowedFd, OwnedFd},
         unix::net::UnixStream,
     },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use qd_os::descriptors::Reserve;
+use qd_os::{blocking::check_responds, descriptors::Reserve};
 use qd_sockets::{Claim, SocketError};
 use tracing::{info, warn};
 
@@ -17,6 +18,7 @@ use super::{Clients, connection::Client};
 use crate::{
     chrome::{Chrome, Level},
     event_loop::{Interest, Token},
+    files,
     settings::Settings,
 };
 
@@ -25,11 +27,12 @@ const RESERVED_DESCRIPTORS: usize = 4;
 /// Pause after a failed `accept`, which would otherwise be retried in a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The claims are shared with the threads that use their files, and with no other.
 pub(super) struct Listeners {
     /// The socket that the holder keeps across servers.
-    inherited: Claim,
+    inherited: Arc<Claim>,
     /// The socket that this server bound after the inherited one's file was removed.
-    replacement: Option<Claim>,
+    replacement: Option<Arc<Claim>>,
     pub(super) reserve: Reserve,
     paused_until: Option<Instant>,
     is_failing: bool,
@@ -38,7 +41,7 @@ pub(super) struct Listeners {
 impl Listeners {
     pub(super) fn new(inherited: Claim) -> Self {
         Self {
-            inherited,
+            inherited: Arc::new(inherited),
             replacement: None,
             reserve: Reserve::new(RESERVED_DESCRIPTORS),
             paused_until: None,
@@ -47,11 +50,11 @@ impl Listeners {
     }
 
     /// Returns the claim that holds the session's name.
-    fn current(&mut self) -> &mut Claim {
+    fn current(&mut self) -> &mut Arc<Claim> {
         self.replacement.as_mut().unwrap_or(&mut self.inherited)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Claim> {
+    fn all(&self) -> impl Iterator<Item = &Arc<Claim>> {
         std::iter::once(&self.inherited).chain(&self.replacement)
     }
 
@@ -63,6 +66,18 @@ impl Listeners {
             }
         }
         Ok(None)
+    }
+}
+
+/// Removes a claim's files. If they do not respond, the claim is leaked, because dropping it would try again.
+fn remove_files(claim: &Arc<Claim>, settings: &Settings) {
+    let shared = Arc::clone(claim);
+    let remove = move || {
+        shared.remove_files();
+        Ok(())
+    };
+    if qd_os::blocking::run(settings.sockets().path(), remove).is_err() {
+        std::mem::forget(Arc::clone(claim));
     }
 }
 
@@ -128,7 +143,10 @@ impl Clients {
 
     /// Binds a new socket if the session's socket file was removed, for clients that cannot use its pin.
     pub(crate) fn restore_socket(&mut self, settings: &mut Settings) {
-        if self.listeners.current().is_linked() {
+        let claim = Arc::clone(self.listeners.current());
+        let is_linked = qd_os::blocking::run(settings.sockets().path(), move || Ok(claim.is_linked()));
+        // A file on a hung mount is not known to be missing.
+        if is_linked.unwrap_or(true) {
             return;
         }
         match self.bind_replacement(settings) {
@@ -138,33 +156,60 @@ impl Clients {
     }
 
     fn bind_replacement(&mut self, settings: &mut Settings) -> Result<(), Box<dyn std::error::Error>> {
-        settings.reopen_sockets()?;
-        self.listeners.current().remove_files();
-        let claim = settings.sockets().claim_files(settings.name())?;
+        let (old, name) = (Arc::clone(self.listeners.current()), settings.name().to_owned());
+        let old_dir = settings.sockets().clone();
+        let bind = move || -> Result<_, SocketError> {
+            let dir = old_dir.reopen()?;
+            old.remove_files();
+            let claim = dir.claim_files(&name)?;
+            dir.link_engines();
+            Ok((dir, claim))
+        };
+        // Finding a directory for sockets also resolves the state directory.
+        let (dir, claim) = files::run(&settings.options().state_dir, bind)??;
+        settings.set_sockets(dir);
         claim.listener.set_nonblocking(true)?;
         self.reactor.add(&claim.listener, Token::Listener, Interest::Read)?;
-        self.retire_replacement();
-        self.listeners.replacement = Some(claim);
-        settings.sockets().link_engines();
+        self.retire_replacement(settings);
+        self.listeners.replacement = Some(Arc::new(claim));
         Ok(())
     }
 
     /// Closes the socket that this server bound, after accepting the clients that wait on it.
-    pub(crate) fn retire_replacement(&mut self) {
+    pub(crate) fn retire_replacement(&mut self, settings: &Settings) {
         let Some(old) = self.listeners.replacement.take() else {
             return;
         };
         self.reactor.remove(&old.listener);
-        old.remove_files();
+        remove_files(&old, settings);
         while let Ok((stream, _)) = old.listener.accept() {
             self.add_client(stream);
         }
     }
 
     /// Renames the socket and the lock.
-    pub(crate) fn rename_claim(&mut self, new: &str, settings: &mut Settings) -> Result<(), SocketError> {
+    pub(crate) fn rename_claim(&mut self, new: &str, settings: &mut Settings) -> crate::error::Result<()> {
         self.restore_socket(settings);
-        self.listeners.current().rename(settings.sockets(), new)
+        let dir = settings.sockets();
+        // The claim cannot move to another thread, from which its listener might never return.
+        let claim = Arc::get_mut(self.listeners.current()).filter(|_| check_responds(dir.path()).is_ok());
+        let claim = claim.ok_or_else(|| {
+            format!(
+                "cannot rename the session in {}: {}",
+                dir.path().display(),
+                files::TIMED_OUT
+            )
+        })?;
+        Ok(claim.rename(dir, new)?)
+    }
+
+    /// Makes sure that dropping the session does not wait for a directory of sockets that hangs.
+    pub(crate) fn abandon_hung_files(&self, settings: &Settings) {
+        if check_responds(settings.sockets().path()).is_err() {
+            self.listeners
+                .all()
+                .for_each(|claim| std::mem::forget(Arc::clone(claim)));
+        }
     }
 
     /// Refuses connections from now on, although the holder has the socket open until it exits.
@@ -174,7 +219,9 @@ impl Clients {
 
     /// Notes the name that the previous server gave the socket.
     pub(crate) fn adopt_name(&mut self, name: &str, settings: &Settings) {
-        self.listeners.inherited.is_called(settings.sockets(), name);
+        if let Some(claim) = Arc::get_mut(&mut self.listeners.inherited) {
+            claim.is_called(settings.sockets(), name);
+        }
         self.agent = super::env::AgentLink::new(settings);
     }
 
@@ -208,6 +255,8 @@ impl Clients {
     }
 
     pub(crate) fn set_pin(&mut self, pin: OwnedFd) {
-        self.listeners.inherited.pin = Some(pin.into());
+        if let Some(claim) = Arc::get_mut(&mut self.listeners.inherited) {
+            claim.pin = Some(pin.into());
+        }
     }
 }

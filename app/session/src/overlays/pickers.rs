@@ -8,6 +8,8 @@ use qd_ui::{Outcome, Overlay, PickItem, ResolvedTheme};
 use super::{item, picker};
 use crate::{
     chrome::{OpenOverlay, Purpose, hints, run_command, tab_label},
+    error::Result,
+    files,
     panes::Panes,
     record::NEW_ALERT,
     settings::Settings,
@@ -89,17 +91,22 @@ pub(crate) fn pane_menu() -> OpenOverlay {
     offer("actions", offers)
 }
 
-pub(crate) fn saved_views(settings: &Settings) -> OpenOverlay {
-    let state = &settings.user_state_dir();
-    let files = std::fs::read_dir(state.join("views")).into_iter().flatten().flatten();
-    let view = |name: String| {
-        let filter = join_words(&[qd_config::saved_view(state, &name).ok()?]);
+pub(crate) fn saved_views(settings: &Settings) -> Result<OpenOverlay> {
+    let state = settings.user_state_dir();
+    let dir = state.join("views");
+    let view = move |name: String| {
+        let filter = join_words(&[qd_config::saved_view(&state, &name).ok()?]);
         Some((name, format!("filter -- {filter}")))
     };
-    let mut offers = Vec::from_iter(files.flat_map(|file| file.file_name().into_string()).filter_map(view));
+    let offers = files::with_path(&dir, move |dir| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        let names = entries.flat_map(|entry| entry.file_name().into_string());
+        Ok(Vec::from_iter(names.filter_map(view)))
+    });
+    let mut offers = offers.map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     offers.sort();
     offers.push(("save this filter as\u{2026}".to_owned(), ":save-view ".to_owned()));
-    offer("saved views", offers)
+    Ok(offer("saved views", offers))
 }
 
 /// The time menu for panes without their own. It draws nothing but its hints.

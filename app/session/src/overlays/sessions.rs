@@ -1,6 +1,8 @@
 //! The session manager, which lists running and saved sessions and can switch to, rename, end, delete and create them.
 //! Requests to other servers run on other threads.
 
+use std::path::Path;
+
 use qd_kit::format::age;
 use qd_proto::{CreateMode, Purpose as Request, ServerMsg};
 use qd_ui::{Confirm, ConfirmKind, PickItem, Verb};
@@ -8,6 +10,7 @@ use qd_ui::{Confirm, ConfirmKind, PickItem, Verb};
 use super::{item, picker, prompts};
 use crate::{
     chrome::{Chrome, Level, OpenOverlay, Purpose},
+    files,
     persist::{Archive, now},
     settings::Settings,
 };
@@ -16,9 +19,26 @@ use crate::{
 const RUNNING_PREFIX: &str = "runs ";
 const SAVED_PREFIX: &str = "was ";
 
+/// Reads one group of sessions from `dir` on another thread. If that stalls, the group is reported as missing.
+fn read_list<T: Send + 'static>(
+    group: &str,
+    dir: &Path,
+    chrome: &mut Chrome,
+    read: impl FnOnce() -> Vec<T> + Send + 'static,
+) -> Vec<T> {
+    files::run(dir, read).unwrap_or_else(|error| {
+        chrome.report(Level::Warn, format!("cannot list the {group} sessions: {error}"));
+        Vec::new()
+    })
+}
+
 /// Returns the list. `summary` describes this session.
-pub(crate) fn list(summary: &[String], archive: &Archive, settings: &Settings) -> OpenOverlay {
-    let (running, saved) = (settings.sockets().names().unwrap_or_default(), archive.all());
+pub(crate) fn list(summary: &[String], archive: &Archive, settings: &Settings, chrome: &mut Chrome) -> OpenOverlay {
+    let (sockets, archive) = (settings.sockets().clone(), archive.clone());
+    let running = read_list("running", settings.sockets().path(), chrome, move || {
+        sockets.names().unwrap_or_default()
+    });
+    let saved = read_list("saved", &settings.options().state_dir, chrome, move || archive.all());
     let row = |prefix: &str, name: &str, detail: String, group: &str, lines: &[String]| PickItem {
         group: group.to_owned(),
         preview: Some(lines.join("\n")),

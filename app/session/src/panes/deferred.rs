@@ -1,27 +1,24 @@
 //! Panes that open later: lazy ones when they are first shown or addressed, and others when a hung mount responds.
 //! A lazy pane with `choose` first shows a user a choice. Scripts never see that: they get the pane as configured.
 
-use std::{
-    collections::BTreeMap,
-    os::unix::fs::FileTypeExt,
-    path::{Path, PathBuf},
-    sync::mpsc,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::mpsc};
 
 use qd_mux::{Model, PaneId, PaneSpec};
-use qd_os::blocking::{BlockingCall, await_file_system, remote_mount};
 use qd_pane::{
-    PaneKind, Refused,
+    Pane,
     choice::{CHOOSE, Chooser, SAMPLE},
     view::pane_spec,
 };
 use qd_tty::Size;
 
-use super::{Panes, Slot};
+use super::{
+    Panes, SavedTerminal, Slot,
+    opening::{PendingOpen, Prepared},
+};
 use crate::{
-    builtin::plain_list,
-    error::{Error, Result},
-    settings::{INPUT_SETTINGS, Settings, is_path_setting},
+    builtin::{IdlePane, plain_list},
+    error::Result,
+    settings::Settings,
 };
 
 /// The option of an engine pane that makes it lazy.
@@ -42,8 +39,8 @@ pub(super) enum Deferred {
     Lazy,
     /// It shows a choice, which sends the spec to open.
     Choosing(mpsc::Receiver<PaneSpec>),
-    /// The file system of one of its paths does not respond.
-    Blocked(BlockingCall<Result<(), Refused>>),
+    /// It is being opened on another thread, which usually waits for a file system.
+    Opening(Box<(PendingOpen, SavedTerminal)>),
 }
 
 /// The next step for a deferred pane.
@@ -52,38 +49,13 @@ pub(crate) enum Startup {
     Choosing,
     /// It is to be opened with its spec.
     Open,
+    /// The other thread has finished opening it.
+    Prepared(Result<Prepared>, SavedTerminal),
     /// It is to be opened with the user's choice, whose options are `chosen`.
     Chosen {
         original: Box<PaneSpec>,
         chosen: BTreeMap<String, String>,
     },
-}
-
-/// Returns the paths that opening a pane touches, and those of them that it reads to the end.
-fn paths(spec: &PaneSpec, kind: Option<&PaneKind>) -> (Vec<PathBuf>, Vec<PathBuf>) {
-    let base = Path::new(spec.cwd.as_deref().unwrap_or_default());
-    let settings = |is_wanted: fn(&str) -> bool| {
-        let is_read = |name: &str| is_wanted(name) && spec.kind != PaneSpec::PLUGIN;
-        let args = spec.args.iter().filter(|(name, _)| is_read(name));
-        let values = args.flat_map(|(_, value)| value.split(['\n', ',']));
-        let local = values.filter(|value| !value.contains("://"));
-        Vec::from_iter(local.map(|value| base.join(value.trim())))
-    };
-    let mut touched = settings(is_path_setting);
-    // Other panes must open even from a shell whose directory hangs.
-    if spec.kind == PaneSpec::TERMINAL || kind.is_some_and(|kind| kind.reads_working_dir) && touched.is_empty() {
-        touched.push(base.to_owned());
-    }
-    let program = spec.command.iter().flatten().take(1).map(PathBuf::from);
-    touched.extend(program.filter(|path| path.is_absolute()));
-    (touched, settings(|name| INPUT_SETTINGS.contains(&name)))
-}
-
-/// The reason why a pane's paths cannot be used now.
-pub(super) struct PathProblem {
-    pub(super) error: Error,
-    /// For a path on a hung mount, the call that returns when that responds.
-    pub(super) blocked: Option<BlockingCall<Result<(), Refused>>>,
 }
 
 /// Stores a started choice in the model. A dump or a saved session keeps it, but connects only when the pane is shown.
@@ -95,43 +67,13 @@ pub(crate) fn keep_choice(id: PaneId, mut args: BTreeMap<String, String>, model:
 }
 
 impl Panes {
-    /// Checks on another thread that opening a pane will not block the session.
-    pub(super) fn probe_paths(&self, spec: &PaneSpec, settings: &Settings) -> Result<(), PathProblem> {
-        let (touched, read) = paths(&settings.expand_paths(spec), self.registry.kind(&spec.kind));
-        if touched.is_empty() {
-            return Ok(());
-        }
-        let names = Vec::from_iter(touched.iter().map(|path| path.display().to_string())).join(", ");
-        let message = format!("cannot open {names}: timed out: the file system does not respond");
-        let checked = touched.clone();
-        let check = move || {
-            checked.iter().for_each(|path| await_file_system(path));
-            let is_pipe = |path: &&PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
-            let pipe = read.iter().find(is_pipe);
-            pipe.map_or(Ok(()), |pipe| {
-                Err(Refused(format!("cannot use {}: it is a named pipe", pipe.display())))
-            })
-        };
-        let invalid = |error| PathProblem { error, blocked: None };
-        let wake = self.reactor.waker();
-        let call = match BlockingCall::start(check, move |_| wake()) {
-            Ok(call) => call,
-            // A lack of threads must not prevent a shell.
-            Err(_) if touched.iter().all(|path| remote_mount(path).is_none()) => return Ok(()),
-            Err(error) => return Err(invalid(format!("cannot open {names}: {error}").into())),
-        };
-        match call.wait(&touched) {
-            Some(result) => result.map_err(|error| invalid(error.into())),
-            None => Err(PathProblem {
-                error: message.into(),
-                blocked: Some(call),
-            }),
-        }
-    }
-
-    /// Fails if opening a pane would block the session.
-    pub(crate) fn check_paths(&self, spec: &PaneSpec, settings: &Settings) -> Result<()> {
-        self.probe_paths(spec, settings).map_err(|problem| problem.error)
+    /// Returns the placeholder for a pane whose open has stalled, and warns the current request.
+    pub(crate) fn defer_open(&mut self, spec: PaneSpec, pending: PendingOpen, saved: SavedTerminal) -> Slot {
+        let text = format!("{}. The pane starts when it does.", pending.message);
+        let mut slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, &text)), spec);
+        slot.deferred = Some(Deferred::Opening(Box::new((pending, saved))));
+        self.callers.warn(text);
+        slot
     }
 
     /// Returns the panes that have not been opened yet.
@@ -147,7 +89,7 @@ impl Panes {
         self.get(id)?.deferred.as_ref()
     }
 
-    /// Returns the next step for a pane that is now shown or chosen, or whose paths respond.
+    /// Returns the next step for a pane that is now shown or chosen, or whose open has finished.
     pub(crate) fn poll_deferred(
         &mut self,
         id: PaneId,
@@ -157,8 +99,24 @@ impl Panes {
         match self.deferral(id)? {
             Deferred::Lazy => is_shown().then(|| self.show_lazy(id, settings))?,
             Deferred::Choosing(_) => self.take_choice(id),
-            Deferred::Blocked(call) => call.try_take().map(|_| Startup::Open),
+            Deferred::Opening(_) => self.take_prepared(id),
         }
+    }
+
+    fn take_prepared(&mut self, id: PaneId) -> Option<Startup> {
+        let Some(Deferred::Opening(opening)) = &mut self.slots.get_mut(&id)?.deferred else {
+            return None;
+        };
+        let (pending, saved) = &mut **opening;
+        Some(Startup::Prepared(pending.try_take()?, std::mem::take(saved)))
+    }
+
+    /// Opens a pane of this kind as the list for another. Returns `None` if that fails or stalls.
+    fn open_list(&mut self, id: PaneId, kind: &str, chooser: Chooser, settings: &Settings) -> Option<Box<dyn Pane>> {
+        let spec = pane_spec(kind, &[]);
+        let opener = self.registry.list_opener(&spec, Size::new(80, 24), chooser).ok()?;
+        let prepared = self.open_engine(id, opener, spec.clone(), settings).or_cancel();
+        self.finish_open(id, &spec, prepared, settings).ok()
     }
 
     /// Returns the next step for a lazy pane that a user sees. If it has a choice, it now shows that.
@@ -183,8 +141,7 @@ impl Panes {
         self.registry.set_socket_dir(settings.sockets().path());
         self.registry.set_state_dir(settings.engine_dir());
         let list = kind.choice.list.filter(|_| !settings.is_replay());
-        let open = |list| (self.registry).make_list(&pane_spec(list, &[]), Size::new(80, 24), chooser.clone());
-        let list = list.map(open).and_then(Result::ok);
+        let list = list.and_then(|list| self.open_list(id, list, chooser.clone(), settings));
         let pane = list.unwrap_or_else(|| plain_list(settings.fronts(), chooser, shell_dir, time, wake));
         let slot = self.get_mut(id)?;
         (slot.pane, slot.deferred) = (pane, Some(Deferred::Choosing(chosen)));

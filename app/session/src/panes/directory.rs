@@ -5,11 +5,16 @@ use std::{io, path::Path};
 use qd_mux::{LayoutSpec, Model, PaneSpec};
 
 use super::{Panes, caller::runs_program};
-use crate::error::Result;
+use crate::{error::Result, files};
 
-/// Fails unless a process can change to this directory.
-pub(crate) fn check_enterable(dir: &Path) -> io::Result<()> {
+/// Fails unless a process can change to this directory. It may block.
+pub(super) fn check_enterable(dir: &Path) -> io::Result<()> {
     dir.join(".").metadata().map(drop)
+}
+
+/// Returns whether a directory is known to be missing or inaccessible, which one that does not respond is not.
+pub(crate) fn is_gone(dir: &Path) -> bool {
+    files::with_path(dir, check_enterable).is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
 }
 
 /// Checks the directory in which a terminal is about to start. Returns the notice for a shell that cannot use it.

@@ -9,6 +9,7 @@ mod detected;
 mod directory;
 mod io;
 mod marks;
+mod opening;
 mod ops;
 mod options;
 mod restored;
@@ -30,15 +31,17 @@ use qd_terminal::{Link, Scheme};
 use crate::{
     error::{Error, Result},
     event_loop::Reactor,
+    files,
     process::SessionLog,
     settings::{Settings, TestPanes},
 };
 pub(crate) use caller::{AGENT_VARIABLE, EXIT_NOT_STARTED, runs_program};
 pub(crate) use deferred::{Startup, keep_choice};
-pub(crate) use directory::check_enterable;
+pub(crate) use directory::is_gone;
 pub(crate) use io::{PANE_TURN, exit_code};
+pub(crate) use opening::{Prepared, Progress};
 pub(crate) use ops::{OutputPipe, write_dump};
-pub(crate) use restored::{PAST, TYPED, UNSAVED};
+pub(crate) use restored::{PAST, SavedTerminal, TYPED, UNSAVED};
 pub(crate) use slot::Slot;
 pub(crate) use start::{Preparation, size_of};
 
@@ -156,7 +159,7 @@ impl Panes {
         let Some(slot) = self.remove(id) else { return };
         let file = slot.spec.args.get(PaneSpec::EDIT).map(PathBuf::from);
         if let Some(file) = file.filter(|file| file.starts_with(ops::scrollback_dir(settings))) {
-            let _ = std::fs::remove_file(file);
+            let _ = files::with_path(file, |file| std::fs::remove_file(file));
         }
         // A panic in `drop` must not end the session.
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || drop(slot)));

@@ -11,9 +11,10 @@ use qd_mux::{Extent, Mode, Model, PaneId, PaneSpec, Rgb, Styling, TabId};
 use qd_pane::{Pane, SearchDirection};
 use qd_terminal::Scheme;
 
-use super::{Panes, Slot, list_changed};
+use super::{Panes, Slot, directory::check_enterable, list_changed};
 use crate::{
     error::{Error, Result},
+    files,
     settings::Settings,
 };
 
@@ -35,7 +36,8 @@ pub(super) fn scrollback_dir(settings: &Settings) -> PathBuf {
 /// Writes a screen's text to `path`, or else returns it as the action's output.
 pub(crate) fn write_dump(text: String, path: Option<String>) -> Result<String> {
     let Some(path) = path else { return Ok(text) };
-    qd_os::private::write(&path, text).map_err(|e| Error::Write(path.into(), e))?;
+    let written = files::with_path(&path, move |path| qd_os::private::write(path, text));
+    written.map_err(|e| Error::Write(path.into(), e))?;
     Ok(String::new())
 }
 
@@ -251,9 +253,6 @@ impl Panes {
             None => pane.screen_text(),
         };
         let text = self.require(id)?.guarded(read).ok_or(CRASHED_WHILE_READ)?;
-        if let Some(path) = &path {
-            qd_os::blocking::check_responds(path).map_err(|e| Error::Write(path.into(), e))?;
-        }
         write_dump(text, path)
     }
 
@@ -267,7 +266,10 @@ impl Panes {
         });
         let dir = scrollback_dir(settings);
         let file = dir.join(format!("{}-{id}.txt", settings.name()));
-        let written = qd_os::private::create_dir_all(&dir).and_then(|()| qd_os::private::write(&file, &text));
+        let written = files::with_path(&file, move |file| {
+            qd_os::private::create_dir_all(dir)?;
+            qd_os::private::write(file, text)
+        });
         written.map_err(|e| Error::Write(file.clone(), e))?;
         let args = [
             (PaneSpec::EDIT.to_owned(), file.to_string_lossy().into_owned()),
@@ -285,7 +287,7 @@ impl Panes {
     /// Pipes a pane's output to a command, or stops with `None`. A thread feeds it, so a slow command blocks nothing.
     pub(crate) fn pipe(&mut self, id: PaneId, command: Option<OutputPipe>) -> Result<()> {
         if let Some(dir) = command.as_ref().and_then(|pipe| pipe.dir.as_ref()) {
-            let checked = qd_os::blocking::check_responds(dir).and_then(|()| super::check_enterable(dir.as_ref()));
+            let checked = files::with_path(dir, check_enterable);
             checked.map_err(|error| format!("cannot run the pipe's command in {dir}: {error}"))?;
         }
         let s = list_changed(&mut self.slots, &mut self.changed, id).ok_or(Error::PaneNotFound(id))?;
@@ -305,14 +307,15 @@ impl Panes {
                 shell.env_remove(name);
             }
         }
-        let mut child = shell
+        shell
             .args(["-c", &line])
             .current_dir(dir.as_deref().unwrap_or("/"))
             .env("QD_PANE_ID", id.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
+            .stderr(Stdio::null());
+        // Starting it waits until the child has entered the directory.
+        let mut child = qd_os::blocking::run(dir.as_deref().unwrap_or("/bin/sh"), move || shell.spawn())
             .map_err(|e| format!("cannot start \u{201c}{line}\u{201d}: {e}"))?;
         let spawned = std::thread::Builder::new().name("qd-pipe".into()).spawn(move || {
             if let Some(mut stdin) = child.stdin.take() {

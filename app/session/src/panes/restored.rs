@@ -7,7 +7,7 @@ use std::{
 
 use qd_mux::{PaneId, PaneSpec};
 
-use super::{Panes, check_enterable};
+use super::{Panes, is_gone};
 
 /// How long to wait before typing at a restored shell's prompt: from its start, and from its last output.
 const SHELL_START_DELAY: Duration = Duration::from_secs(3);
@@ -27,6 +27,7 @@ pub(super) struct RestoredTerminals {
 }
 
 /// A terminal's saved scrollback and command.
+#[derive(Default)]
 pub(crate) struct SavedTerminal {
     text: String,
     command: Option<String>,
@@ -69,7 +70,7 @@ impl Panes {
             terminal.show_past(&saved.text);
         }
         let Some(mut line) = saved.command else { return };
-        let has_moved = terminal.start_dir().is_some_and(|dir| check_enterable(dir).is_err());
+        let has_moved = terminal.start_dir().is_some_and(is_gone);
         let lost = match saved.unsaved.as_deref() {
             Some("") if has_moved => "its directory",
             unsaved => unsaved.unwrap_or("any variables and redirections"),

@@ -4,20 +4,20 @@ use std::{path::PathBuf, sync::Arc};
 
 use qd_bus::Outlet;
 use qd_mux::{Model, PaneId, PaneSpec, PaneState};
-use qd_pane::{Pane, ProcessOwner, TerminalPane, choice::CHOOSE};
+use qd_pane::{Pane, TerminalPane, choice::CHOOSE};
 use qd_terminal::{InheritedTerminal, Link, RestoreMode, ScrollbackLimits, SpawnSpec};
 use qd_tty::Size;
 
 use super::{
     Panes, Slot,
     caller::{HOLDER_VARIABLE, REMOVED, holder_value},
-    deferred::{Deferred, LAZY, LIST_FOR, PathProblem, RETURNED_LIST, is_set},
-    directory::check_start_dir,
+    deferred::{Deferred, LAZY, LIST_FOR, RETURNED_LIST, is_set},
+    opening::Progress,
     options::redact_passwords,
     restored::SavedTerminal,
 };
 use crate::{
-    builtin::{IdlePane, RecordedScreen},
+    builtin::IdlePane,
     chrome::{Chrome, Level},
     error::Result,
     settings::Settings,
@@ -27,8 +27,8 @@ use crate::{
 pub(crate) enum Preparation {
     /// It waits behind a placeholder.
     Later(Slot, PaneState),
-    /// It is opened now, unless its paths have this error.
-    Now(PaneSpec, Result<()>, SavedTerminal),
+    /// It is opened now.
+    Now(PaneSpec, SavedTerminal),
 }
 
 /// Returns the size of a pane's content, which is at least one cell.
@@ -76,18 +76,8 @@ impl Panes {
             return deferred(spec, "Starts when it is first shown or addressed.", Deferred::Lazy);
         }
         spec.args.remove(LAZY);
-        let checked = match self.probe_paths(&spec, settings) {
-            Err(PathProblem {
-                error,
-                blocked: Some(call),
-            }) => {
-                let text = format!("{error}. The pane starts when it does.");
-                return deferred(spec, &text, Deferred::Blocked(call));
-            }
-            checked => checked.map_err(|problem| problem.error),
-        };
         let saved = self.restored.take(&mut spec);
-        Preparation::Now(spec, checked, saved)
+        Preparation::Now(spec, saved)
     }
 
     /// Removes a pane that was suspended, was deferred or had failed to open. Returns the spec that opens it now, and
@@ -102,7 +92,8 @@ impl Panes {
         Some((spec, slot))
     }
 
-    /// Starts a pane's program or engine. `variables` are set in a program's environment, or unset if `None`.
+    /// Starts to open a pane, which [`Panes::finish_open`] completes. `variables` are set in a program's environment, or
+    /// unset if `None`.
     pub(crate) fn start(
         &mut self,
         id: PaneId,
@@ -111,38 +102,20 @@ impl Panes {
         outlet: &Arc<Outlet>,
         settings: &Settings,
         variables: Vec<(String, Option<String>)>,
-    ) -> Result<Box<dyn Pane>> {
+    ) -> Result<Progress> {
         self.registry.set_socket_dir(settings.sockets().path());
         self.registry.set_state_dir(settings.engine_dir());
-        match settings.replay() {
-            Some(replay) if settings.fronts().has_history(&spec.kind) => {
-                return Ok(self.registry.make_replayed(spec, size, outlet, replay.recording())?);
-            }
-            Some(replay) => {
-                let pane = self.registry.make_replayed(spec, size, outlet, replay.recording());
-                return Ok(pane.unwrap_or_else(|_| Box::new(RecordedScreen::from_message(""))));
-            }
-            None => self.check_options(spec)?,
+        if let Some(replay) = settings.replay() {
+            let opener = self.registry.replay_opener(spec, size, outlet, replay.recording())?;
+            return Ok(self.open_engine(id, opener, spec.clone(), settings));
         }
+        self.check_options(spec)?;
         if spec.kind == PaneSpec::TERMINAL {
-            let owner = match &self.holder {
-                Some(link) if qd_terminal::can_be_held() => ProcessOwner::Holder(link.clone(), id.0),
-                _ => ProcessOwner::Own,
-            };
-            let spawn = self.spawn_spec(id, spec, size, settings, variables);
-            let notice = check_start_dir(spawn.cwd.as_deref(), spec)?;
-            let mut terminal = TerminalPane::spawn(spawn, settings.terminal_options(), owner)?;
-            if let Some(notice) = notice {
-                terminal.show_notice(&notice);
-                self.callers.warn(notice);
-            }
-            return Ok(Box::new(terminal));
+            return Ok(self.open_program(self.spawn_spec(id, spec, size, settings, variables), spec));
         }
         let spec = settings.expand_paths(spec);
-        let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.registry.make(&spec, size, outlet));
-        // Libraries may panic when the system refuses a thread or a descriptor.
-        let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(open));
-        Ok(opened.map_err(|panic| format!("cannot open the pane: {}", qd_pane::panic_message(&*panic)))??)
+        let opener = self.registry.opener(&spec, size, outlet)?;
+        Ok(self.open_engine(id, opener, spec, settings))
     }
 
     /// Returns the command and environment of a terminal pane.
@@ -166,7 +139,7 @@ impl Panes {
         });
         let command = spec.command.clone().or(edited);
         let mut command = command.unwrap_or_else(|| vec![settings.shell()]);
-        // portable-pty would search PATH for a relative path such as `venv/bin/pytest`.
+        // The holder of an earlier release would search PATH for a relative path such as `venv/bin/pytest`.
         let is_searched = |program: &str| !["/", "./", "../"].iter().any(|start| program.starts_with(start));
         if let Some(path) = command.first_mut()
             && path.contains('/')
@@ -256,17 +229,17 @@ impl Panes {
         if slot.pane.is_dead() && !is_terminal {
             return Ok(false);
         }
-        let dir = slot
-            .terminal()
-            .and_then(|terminal| terminal.start_dir().map(PathBuf::from));
-        if let Some(dir) = &dir {
-            qd_os::blocking::check_responds(dir).map_err(|error| format!("cannot enter {}: {error}", dir.display()))?;
-        }
-        let notice = check_start_dir(dir.as_deref(), &slot.spec)?;
+        let spawn = slot.terminal().map(|terminal| terminal.spawn_spec().clone());
+        let spec = slot.spec.clone();
+        let found = spawn.map(|spawn| self.find_again(spawn, &spec)).transpose()?;
         self.unwatch(id);
         let slot = self.require(id)?;
-        let (result, pipe) = (slot.guarded(|pane| pane.restart()), slot.pipe.clone());
-        if let Some((terminal, notice)) = slot.terminal().zip(notice) {
+        let result = slot.guarded(|pane| match pane.terminal().zip(found.as_ref()) {
+            Some((terminal, found)) => terminal.restart_resolved(&found.resolved),
+            None => pane.restart(),
+        });
+        let pipe = slot.pipe.clone();
+        if let Some((terminal, notice)) = slot.terminal().zip(found.and_then(|found| found.notice)) {
             terminal.show_notice(&notice);
         }
         self.watch(id);

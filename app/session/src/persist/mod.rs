@@ -5,13 +5,10 @@ mod archive;
 mod encode;
 mod snapshot;
 mod state;
+mod writer;
 
 use std::{
     os::fd::OwnedFd,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
     time::{Duration, Instant},
 };
 
@@ -24,6 +21,7 @@ use crate::{
     chrome::{Chrome, Level},
     clients::Clients,
     error::Result,
+    files,
     panes::Panes,
     process::SessionLog,
     record::Records,
@@ -35,6 +33,7 @@ pub(crate) use snapshot::{snapshot, summary};
 pub use state::HolderResources;
 use state::StateFile;
 pub(crate) use state::{SavedSlot, SavedState, one_tab_each, report_takeover};
+use writer::{ArchiveWriter, earlier_name};
 
 /// The delay from a change to saving. Saving scrollback costs more, so it is done less often.
 const SAVE_DELAY: Duration = Duration::from_secs(2);
@@ -42,14 +41,6 @@ const SAVE_DELAY_WITH_TEXT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// On a narrower screen the status line would drop the item with its list.
 const MIN_COLUMNS_FOR_LIST: u16 = 120;
-
-/// The state of the thread that writes a generation.
-#[derive(Default)]
-struct Writer {
-    is_busy: AtomicBool,
-    /// Why its last write failed.
-    error: Mutex<Option<String>>,
-}
 
 /// The state that a previous server has left.
 pub(crate) enum Predecessor {
@@ -71,8 +62,7 @@ pub(crate) struct Persistence {
     /// When the next generation is due, and the last one.
     due: Option<Instant>,
     last: SavedSession,
-    writer: Arc<Writer>,
-    wake: Wake,
+    writer: ArchiveWriter,
     /// The items that cannot be stored, and when to try again.
     failing: Vec<&'static str>,
     retry_at: Option<Instant>,
@@ -87,8 +77,7 @@ impl Persistence {
             archive: Archive::new(&settings.options().state_dir),
             due: None,
             last: SavedSession::default(),
-            writer: Arc::default(),
-            wake,
+            writer: ArchiveWriter::new(&settings.options().state_dir, wake),
             failing: Vec::new(),
             retry_at: None,
         }
@@ -126,12 +115,23 @@ impl Persistence {
                 Predecessor::None
             };
         };
+        if saved.was_archive_unread {
+            self.keep_unread_session(saved.created);
+        }
         match saved.model.check() {
             Ok(()) => Predecessor::Saved(Box::new(saved)),
             Err(e) => {
                 tracing::warn!("the previous server's state is inconsistent: {e}");
                 Predecessor::TerminalsOnly
             }
+        }
+    }
+
+    /// Keeps this and later servers from overwriting a lost session that was saved by `created`, in Unix seconds.
+    fn keep_unread_session(&mut self, created: u64) {
+        self.writer.keep_session_saved_by(created);
+        if let Some(file) = &mut self.state_file {
+            file.was_archive_unread = true;
         }
     }
 
@@ -152,12 +152,26 @@ impl Persistence {
     }
 
     /// Returns the layout of the saved session of this name, if it should be restored.
-    pub(crate) fn restore(&self, panes: &mut Panes, settings: &Settings, chrome: &mut Chrome) -> Option<LayoutSpec> {
+    pub(crate) fn restore(
+        &mut self,
+        panes: &mut Panes,
+        settings: &Settings,
+        chrome: &mut Chrome,
+    ) -> Option<LayoutSpec> {
         let is_requested = settings.options().revive == RestorePolicy::Always;
         if !is_requested && (settings.options().layout.is_some() || !settings.config().serialize.is_on()) {
             return None;
         }
-        let newest = self.archive.newest(settings.name());
+        let (archive, name) = (self.archive.clone(), settings.name().to_owned());
+        let newest = files::run(&settings.options().state_dir, move || archive.newest(&name));
+        let newest = newest.unwrap_or_else(|error| {
+            self.keep_unread_session(settings.created().as_secs());
+            let (dir, earlier) = (settings.options().state_dir.display(), earlier_name(settings.name()));
+            let text =
+                format!("cannot look for a lost session in {dir}: {error}; any that is there is kept as {earlier}");
+            chrome.report(Level::Warn, text);
+            None
+        });
         let saved = newest.filter(|saved| is_requested || !saved.ended)?;
         let Some(layout) = qd_config::load_layout(&saved.layout, "the session before").layout else {
             chrome.report(Level::Error, "cannot restore the saved session: its layout is invalid");
@@ -182,14 +196,6 @@ impl Persistence {
         }
     }
 
-    fn is_busy(&self) -> bool {
-        self.writer.is_busy.load(Ordering::Acquire)
-    }
-
-    fn problem(&self) -> Option<String> {
-        self.writer.error.lock().ok()?.clone()
-    }
-
     /// Writes a generation on another thread, if that is due. Returns the next deadline.
     pub(crate) fn archive_due(
         &mut self,
@@ -199,74 +205,74 @@ impl Persistence {
         if self.due.take_if(|due| Instant::now() >= *due).is_none() {
             return self.due;
         }
-        if self.is_busy() {
+        if self.writer.is_busy() {
             return Some(*self.due.insert(Instant::now() + SAVE_DELAY));
         }
         let saved = snapshot();
         self.last.saved = saved.saved;
-        if saved == self.last && self.problem().is_none() {
+        if saved == self.last && self.writer.problem().is_none() {
             return None;
         }
         self.last = saved.clone();
-        let (archive, writer, wake) = (self.archive.clone(), Arc::clone(&self.writer), Arc::clone(&self.wake));
-        let (name, dir) = (settings.name().to_owned(), settings.options().state_dir.clone());
-        writer.is_busy.store(true, Ordering::Release);
-        let write = move || {
-            let written = archive.write(&name, &saved);
-            let failure = written.err().map(|e| format!("{}: {e}", dir.display()));
-            if let Ok(mut error) = writer.error.lock()
-                && *error != failure
-            {
-                *error = failure;
-                wake();
-            }
-            writer.is_busy.store(false, Ordering::Release);
-        };
-        let thread = std::thread::Builder::new().name("qd-archive".into());
-        if thread.spawn(write).is_err() {
-            self.writer.is_busy.store(false, Ordering::Release);
+        if self.writer.start(settings.name(), saved).is_err() {
             self.last = SavedSession::default();
             self.archive_soon(settings);
         }
         self.due
     }
 
-    /// Writes a generation on this thread, so that it is on the disk when `save-session` returns.
+    /// Writes a generation and waits for that, so that it is on the disk when `save-session` returns.
     pub(crate) fn archive_now(&mut self, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) -> Result<()> {
         if !settings.config().serialize.is_on() {
             return Err("session_serialization is off in the configuration".into());
         }
-        self.await_writer();
-        if self.is_busy() {
-            return Err("the disk is still busy with the previous generation; try again".into());
-        }
         let saved = snapshot();
-        self.archive
-            .write(settings.name(), &saved)
-            .map_err(|e| format!("cannot save the session to disk: {e}"))?;
+        let written = self.writer.write(settings.name(), Some(saved.clone()));
+        written.map_err(|e| format!("cannot save the session to disk: {e}"))?;
         self.last = saved;
         Ok(())
     }
 
-    /// Waits up to a second for a background write to finish.
-    pub(crate) fn await_writer(&self) {
-        let until = Instant::now() + Duration::from_secs(1);
-        while self.is_busy() && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(1));
+    /// Saves an ending session, or deletes its archive if its last pane was closed.
+    pub(crate) fn archive_end(&self, has_panes: bool, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) {
+        let is_kept = has_panes && !settings.is_replay() && settings.config().serialize.is_on();
+        let saved = is_kept.then(|| SavedSession {
+            ended: !self.was_terminated,
+            ..snapshot()
+        });
+        if let Err(e) = self.writer.write(settings.name(), saved) {
+            tracing::warn!("cannot save the session to disk: {e}");
         }
     }
 
-    /// Saves an ending session, or deletes its archive if its last pane was closed.
-    pub(crate) fn archive_end(&self, has_panes: bool, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) {
-        self.await_writer();
-        if !has_panes || settings.is_replay() || !settings.config().serialize.is_on() {
-            return self.archive.forget(settings.name());
+    /// Fails if a lost session has this name, or the archive does not respond.
+    pub(crate) fn check_name_is_free(&self, new: &str, settings: &Settings) -> Result<()> {
+        let (archive, sockets, name) = (self.archive.clone(), settings.sockets().clone(), new.to_owned());
+        let is_lost =
+            move || archive.newest(&name).is_some_and(|saved| !saved.ended) && sockets.connect(&name).is_err();
+        let dir = &settings.options().state_dir;
+        match self.writer.await_idle().and_then(|()| files::run(dir, is_lost)) {
+            Ok(false) => Ok(()),
+            Ok(true) => {
+                Err(format!("a saved session is named {new}; restore it, or run qd delete-session {new}").into())
+            }
+            Err(error) => Err(format!("cannot rename the session in {}: {error}", dir.display()).into()),
         }
-        let mut saved = snapshot();
-        saved.ended = !self.was_terminated;
-        if let Err(e) = self.archive.write(settings.name(), &saved) {
-            tracing::warn!("cannot save the session to disk: {e}");
+    }
+
+    /// Moves this session's generations to its new name, after [`Persistence::check_name_is_free`].
+    pub(crate) fn rename(&self, new: &str, settings: &Settings) {
+        let (archive, old, new) = (self.archive.clone(), settings.name().to_owned(), new.to_owned());
+        if let Err(error) = files::finish(&settings.options().state_dir, move || archive.rename(&old, &new)) {
+            tracing::warn!("cannot rename the saved session: {error}");
         }
+    }
+
+    /// Deletes another session's generations.
+    pub(crate) fn forget(&self, name: String, settings: &Settings) -> Result<()> {
+        let archive = self.archive.clone();
+        let forgotten = files::run(&settings.options().state_dir, move || archive.forget(&name));
+        Ok(forgotten.map_err(|error| format!("cannot forget the session: {error}"))?)
     }
 
     /// Returns the status line's item while something cannot be stored.
@@ -291,12 +297,12 @@ impl Persistence {
         let now = Instant::now();
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             SessionLog::retry();
-            if self.problem().is_some() {
+            if self.writer.problem().is_some() {
                 self.archive_soon(settings);
             }
         }
         self.report_storage("recording", recorder_problem, chrome);
-        let archive_problem = self.problem().filter(|_| settings.config().serialize.is_on());
+        let archive_problem = self.writer.problem().filter(|_| settings.config().serialize.is_on());
         self.report_storage("layout", archive_problem, chrome);
         self.report_storage("log", SessionLog::problem(), chrome);
         if self.failing.is_empty() {
@@ -329,6 +335,8 @@ impl Persistence {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::settings::tests::settings;
 

@@ -53,6 +53,9 @@ pub(crate) struct SavedState {
     pub(crate) views: BTreeMap<String, qd_mux::View>,
     #[serde(default)]
     pub(crate) pending_tabs: Vec<qd_mux::TabSpec>,
+    /// Whether the archive did not respond when the session was created.
+    #[serde(default)]
+    pub(super) was_archive_unread: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -83,6 +86,8 @@ pub(super) struct StateFile {
     generation: u64,
     model: ModelCache,
     slots: MemberCache<SavedSlot>,
+    /// See [`SavedState::was_archive_unread`].
+    pub(super) was_archive_unread: bool,
 }
 
 impl StateFile {
@@ -95,6 +100,7 @@ impl StateFile {
             generation: 0,
             model: (MemberCache::object(), MemberCache::array()),
             slots: MemberCache::object(),
+            was_archive_unread: false,
         }
     }
 
@@ -166,6 +172,7 @@ impl StateFile {
             write_member(out, "names", records.names())?;
             write_member(out, "views", &clients.views(model, settings))?;
             write_member(out, "pending_tabs", panes.pending_tabs())?;
+            write_member(out, "was_archive_unread", &self.was_archive_unread)?;
             out.push(b'}');
             self.store()
         };

@@ -1,9 +1,10 @@
 //! Lists and deletes the stored grants, whose format `qd_plugin` documents.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::{
     error::Result,
+    files,
     settings::{MAX_FILE_BYTES, Settings},
 };
 
@@ -20,7 +21,6 @@ pub(super) struct Grant {
 /// Returns the grants, sorted by the plugin's path.
 pub(super) fn grants(settings: &Settings) -> Result<Vec<Grant>> {
     let dir = settings.options().state_dir.join("plugins/grants");
-    qd_os::blocking::check_responds(&dir).map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     let read = |file: PathBuf| {
         let text = qd_os::input::read_text(&file, MAX_FILE_BYTES).ok()?;
         Some(Grant {
@@ -28,8 +28,11 @@ pub(super) fn grants(settings: &Settings) -> Result<Vec<Grant>> {
             ..serde_json::from_str(&text).ok()?
         })
     };
-    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut grants = Vec::from_iter(files.filter_map(|entry| read(entry.path())));
+    let grants = files::with_path(&dir, move |dir| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        Ok(Vec::from_iter(entries.filter_map(|entry| read(entry.path()))))
+    });
+    let mut grants: Vec<Grant> = grants.map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     grants.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(grants)
 }
@@ -40,7 +43,7 @@ pub(super) fn delete_grants(location: &str, settings: &Settings) -> Result<Vec<P
         .strip_prefix("file:")
         .map(qd_os::path::expand)
         .filter(|path| path.is_absolute());
-    let path = path.map(|path| path.canonicalize().unwrap_or(path));
+    let path = path.map(|path| files::with_path(&path, Path::canonicalize).unwrap_or(path));
     let name = qd_plugin::plugin_name(location);
     let mut grants = grants(settings)?;
     grants.retain(|grant| {
@@ -52,7 +55,7 @@ pub(super) fn delete_grants(location: &str, settings: &Settings) -> Result<Vec<P
     if grants.is_empty() {
         return Err(format!("no permissions are granted to {location}; see list-plugins").into());
     }
-    let delete = |grant: Grant| match std::fs::remove_file(&grant.file) {
+    let delete = |grant: Grant| match files::with_path(&grant.file, |file| std::fs::remove_file(file)) {
         Ok(()) => Ok(grant.path),
         Err(error) => Err(format!("cannot delete {}: {error}", grant.file.display()).into()),
     };

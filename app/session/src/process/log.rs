@@ -1,15 +1,17 @@
-//! The server's log file. Writing never fails: lines that cannot be stored wait in a bounded buffer.
+//! The server's log file. Writing never fails or blocks: lines wait in a bounded buffer for a thread that stores them.
 
 use std::{
     fs::File,
     io::{self, Write},
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use qd_os::clock::{ClockFile, ClockReading};
+
+use crate::files::{self, TIMED_OUT, WRITE_TIMEOUT, Worker};
 
 /// Bytes that wait for the disk; later lines are dropped and counted.
 const MAX_PENDING: usize = 256 << 10;
@@ -20,6 +22,8 @@ const MAX_LOG_AGE: Duration = Duration::from_secs(30 * 86_400);
 
 /// The log of this process. It is global, like the `tracing` subscriber that writes to it.
 static LOG: Mutex<Option<LogState>> = Mutex::new(None);
+/// Notified when the thread that stores lines has ended.
+static IDLE: Condvar = Condvar::new();
 
 #[derive(Default)]
 struct LogState {
@@ -27,16 +31,38 @@ struct LogState {
     pending: Vec<u8>,
     dropped: u64,
     error: Option<String>,
+    /// The bytes that a thread is storing, and since when.
+    storing: Option<(usize, Instant)>,
 }
 
 impl LogState {
     fn append(&mut self, line: &[u8]) {
-        if self.pending.len() < MAX_PENDING {
+        if self.pending.len() + self.storing.map_or(0, |(bytes, _)| bytes) < MAX_PENDING {
             self.pending.extend_from_slice(line);
         } else {
             self.dropped += 1;
         }
-        self.error = self.store().err().map(|e| format!("{}: {e}", self.path.display()));
+    }
+
+    /// Takes the waiting lines, so that they can be stored without the lock.
+    fn take_batch(&mut self) -> Self {
+        self.storing = Some((self.pending.len(), Instant::now()));
+        Self {
+            path: self.path.clone(),
+            pending: std::mem::take(&mut self.pending),
+            dropped: std::mem::take(&mut self.dropped),
+            ..Self::default()
+        }
+    }
+
+    /// Takes back what a batch could not store. Returns whether the thread is to continue with another.
+    fn finish_batch(&mut self, batch: Self, result: io::Result<()>) -> bool {
+        self.pending.splice(..0, batch.pending);
+        self.dropped += batch.dropped;
+        self.error = result.err().map(|e| format!("{}: {e}", self.path.display()));
+        let has_more = self.error.is_none() && (!self.pending.is_empty() || self.dropped > 0);
+        self.storing = has_more.then(|| (0, Instant::now()));
+        has_more
     }
 
     fn store(&mut self) -> io::Result<()> {
@@ -63,6 +89,32 @@ impl LogState {
 
 fn state() -> MutexGuard<'static, Option<LogState>> {
     LOG.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts a thread that stores the waiting lines, unless one is running. It ends with them, or at the first error.
+fn start_storing(mut guard: MutexGuard<'static, Option<LogState>>) {
+    let Some(log) = guard.as_mut().filter(|log| log.storing.is_none()) else {
+        return;
+    };
+    log.storing = Some((0, Instant::now()));
+    let paths = [log.path.clone()];
+    drop(guard);
+    if let Err(error) = Worker::start(&paths, store_batches, || ())
+        && let Some(log) = state().as_mut()
+    {
+        log.finish_batch(LogState::default(), Err(error));
+    }
+}
+
+fn store_batches() {
+    let take_batch = || state().as_mut().map(LogState::take_batch);
+    while let Some(mut batch) = take_batch() {
+        let result = batch.store();
+        if !state().as_mut().is_some_and(|log| log.finish_batch(batch, result)) {
+            break;
+        }
+    }
+    IDLE.notify_all();
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -135,24 +187,42 @@ impl SessionLog {
 
     /// Returns why lines are waiting.
     pub(crate) fn problem() -> Option<String> {
-        state().as_ref()?.error.clone()
+        let guard = state();
+        let log = guard.as_ref()?;
+        let is_stalled = log.storing.is_some_and(|(_, since)| since.elapsed() >= WRITE_TIMEOUT);
+        let stall = || is_stalled.then(|| format!("{}: {TIMED_OUT}", log.path.display()));
+        log.error.clone().or_else(stall)
     }
 
     /// Tries again to store the waiting lines.
     pub(crate) fn retry() {
-        if let Some(log) = state().as_mut().filter(|log| log.error.is_some())
-            && log.store().is_ok()
-        {
-            log.error = None;
+        let guard = state();
+        if guard.as_ref().is_some_and(|log| log.error.is_some()) {
+            start_storing(guard);
         }
+    }
+
+    /// Waits for the waiting lines to be stored before the process exits, unless their file system hangs.
+    pub(crate) fn await_stored() {
+        let Some(path) = state().as_ref().map(|log| log.path.clone()) else {
+            return;
+        };
+        let is_storing = |log: &mut Option<LogState>| log.as_ref().is_some_and(|log| log.storing.is_some());
+        let _timed_out = files::await_write(&path, |timeout| {
+            let waited = IDLE.wait_timeout_while(state(), timeout, is_storing);
+            let (_guard, outcome) = waited.unwrap_or_else(PoisonError::into_inner);
+            (!outcome.timed_out()).then_some(())
+        });
     }
 }
 
 impl Write for SessionLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Some(log) = state().as_mut() {
+        let mut guard = state();
+        if let Some(log) = guard.as_mut() {
             log.append(line);
         }
+        start_storing(guard);
         Ok(line.len())
     }
 
@@ -175,6 +245,7 @@ mod tests {
         };
         for line in ["1".repeat(MAX_LOG_BYTES), "2".repeat(MAX_LOG_BYTES + 9), "3".to_owned()] {
             log.append(line.as_bytes());
+            log.store().unwrap();
         }
         stderr.write_all(b"4").unwrap();
         assert_eq!(std::fs::read(&log.path).unwrap(), b"34");
@@ -204,7 +275,11 @@ mod tests {
             ..LogState::default()
         };
         let line = "x".repeat(MAX_PENDING / 2) + "\n";
-        (0..5).for_each(|_| log.append(line.as_bytes()));
+        log.append(line.as_bytes());
+        let mut batch = log.take_batch();
+        (0..4).for_each(|_| log.append(line.as_bytes()));
+        let result = batch.store();
+        assert!(!log.finish_batch(batch, result));
         assert!(log.error.as_ref().unwrap().contains("a.log"));
         std::fs::remove_file(&obstacle).unwrap();
         log.store().unwrap();

@@ -3,7 +3,13 @@
 //! The holder then starts in a scope of its own. A user's scope ends with the last login unless lingering is enabled. That
 //! changes the account permanently, so it is left to the user. See logind.conf(5) and systemd-run(1).
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 /// Configuration directories, the one with the highest priority last.
 const CONFIG_DIRS: [&str; 4] = [
@@ -80,7 +86,19 @@ fn kills_by_default() -> bool {
     let mut busctl = Command::new("busctl");
     busctl.args(["get-property", "org.freedesktop.login1", "/org/freedesktop/login1"]);
     busctl.args(["org.freedesktop.login1.Manager", "KillUserProcesses"]);
-    is_in_login_scope() && super::probe::output(&mut busctl, PROBE_TIMEOUT).is_some_and(|text| text == "b true")
+    is_in_login_scope()
+        && super::probe::output(with_local_path(&mut busctl), PROBE_TIMEOUT).is_some_and(|text| text == "b true")
+}
+
+/// Removes the directories on network and FUSE mounts from a command's `PATH`, because searching them may hang.
+fn with_local_path(command: &mut Command) -> &mut Command {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_local = |dir: &PathBuf| qd_os::blocking::remote_mount(dir).is_none();
+    let (local, remote): (Vec<_>, Vec<_>) = std::env::split_paths(&path).partition(is_local);
+    match std::env::join_paths(local) {
+        Ok(local) if !remote.is_empty() => command.env("PATH", local),
+        _ => command,
+    }
 }
 
 fn control_groups() -> String {

@@ -19,8 +19,10 @@ use qd_search_source::{Kind, Source, Text, Texts};
 use super::{Records, redaction};
 use crate::{
     builtin::RecordedScreen,
+    chrome::{Chrome, Level},
     error::{Error, Result},
     event_loop::BackgroundTask,
+    files,
     panes::{Panes, write_dump},
     replay,
     settings::Settings,
@@ -81,7 +83,7 @@ fn report(path: &Path, redacted: u64, omissions: Option<String>) -> Result<Strin
 /// Returns the path of a new export.
 pub(crate) fn export_path(file: &str, settings: &Settings) -> Result<PathBuf> {
     let path = settings.options().cwd.clone().unwrap_or_default().join(file);
-    if path.exists() {
+    if files::exists(&path).map_err(|error| Error::Write(path.clone(), error))? {
         return Err(format!("{} already exists", path.display()).into());
     }
     Ok(path)
@@ -155,7 +157,7 @@ impl Records {
     }
 
     /// Returns the recorded text that no open pane has: other sessions, earlier ones of this name, and closed panes.
-    pub(crate) fn past_sessions(&self, settings: &Settings) -> Arc<dyn Source> {
+    pub(crate) fn past_sessions(&self, settings: &Settings, chrome: &mut Chrome) -> Arc<dyn Source> {
         let text = |(name, _): (String, _)| {
             let path = qd_recorder::recording_path(&settings.options().state_dir, &name);
             let own = name == settings.name();
@@ -173,9 +175,11 @@ impl Records {
                 (bytes, lines.iter().map(|(at, _)| at.0.cast_unsigned()).collect())
             })
         };
-        let recorded = qd_recorder::sessions(&settings.options().state_dir)
-            .into_iter()
-            .take(MAX_SESSIONS);
+        let state = settings.options().state_dir.clone();
+        let recorded = qd_os::blocking::run(state.join("recordings"), move || Ok(qd_recorder::sessions(&state)));
+        let recorded =
+            recorded.inspect_err(|error| chrome.report(Level::Warn, format!("recordings are not searched: {error}")));
+        let recorded = recorded.unwrap_or_default().into_iter().take(MAX_SESSIONS);
         Arc::new(Texts::new(Kind::Recorded, recorded.map(text).collect()))
     }
 

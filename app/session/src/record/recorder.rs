@@ -23,6 +23,7 @@ use crate::{
     clients::Clients,
     error::Result,
     event_loop::Timeout,
+    files,
     panes::Panes,
     settings::Settings,
 };
@@ -47,21 +48,29 @@ pub(super) struct RecorderState {
 /// Deletes, on another thread, the expired recordings and logs of sessions that are not running.
 fn sweep(age: Duration, settings: &Settings) {
     let (state, sockets) = (settings.options().state_dir.clone(), settings.sockets().clone());
-    // A time in the future is from before the clock was set back, and may be of any age.
-    let is_expired = |(name, written): &(String, SystemTime)| {
-        name != settings.name() && written.elapsed().ok().is_none_or(|idle| idle > age)
-    };
-    // Listing the running sessions takes time, so skip it unless a file has expired.
-    if qd_recorder::sessions(&state).iter().any(is_expired) || !SessionLog::expired(&state).is_empty() {
-        let own = settings.name().to_owned();
-        let sweep = move || {
-            sockets.names().map(|mut running| {
-                running.push(own);
-                qd_recorder::sweep(&state, age, &running);
-                SessionLog::sweep(&state, &running);
-            })
+    let own = settings.name().to_owned();
+    let sweep = move || {
+        // A time in the future is from before the clock was set back, and may be of any age.
+        let is_expired = |(name, written): &(String, SystemTime)| {
+            *name != own && written.elapsed().ok().is_none_or(|idle| idle > age)
         };
-        let _detached = std::thread::Builder::new().name("qd-background".into()).spawn(sweep);
+        // Listing the running sessions takes time, so skip it unless a file has expired.
+        let has_expired =
+            qd_recorder::sessions(&state).iter().any(is_expired) || !SessionLog::expired(&state).is_empty();
+        if has_expired && let Ok(mut running) = sockets.names() {
+            running.push(own);
+            qd_recorder::sweep(&state, age, &running);
+            SessionLog::sweep(&state, &running);
+        }
+    };
+    let _detached = std::thread::Builder::new().name("qd-background".into()).spawn(sweep);
+}
+
+/// Runs a step that waits for a recorder's last write, unless its file system hangs.
+fn stop_recorder(recorder: Arc<Recorder>, stop: impl FnOnce(Arc<Recorder>) + Send + 'static) {
+    let path = recorder.path().to_owned();
+    if let Err(error) = files::finish(&path, move || stop(recorder)) {
+        tracing::warn!("cannot complete the recording {}: {error}", path.display());
     }
 }
 
@@ -80,7 +89,9 @@ impl Records {
         }
         let Some(redaction) = redaction.ok().filter(|_| config.recorder.is_on()) else {
             self.tracks.values_mut().for_each(PaneTrack::stop);
-            return self.bus.set_recorder(None);
+            let recorder = self.bus.recorder();
+            self.bus.set_recorder(None);
+            return recorder.into_iter().for_each(|recorder| stop_recorder(recorder, drop));
         };
         let bytes = config.recorder_bytes as u64;
         let age = Duration::from_secs(3600) * config.recorder_hours;
@@ -93,8 +104,11 @@ impl Records {
         match self.bus.recorder() {
             Some(recorder) if before == path => return recorder.configure(options),
             Some(recorder) => {
-                recorder.close();
-                qd_recorder::rename(&before, &path);
+                let new_path = path.clone();
+                stop_recorder(recorder, move |recorder| {
+                    recorder.close();
+                    qd_recorder::rename(&before, &new_path);
+                });
             }
             None => sweep(age, settings),
         }
@@ -127,7 +141,9 @@ impl Records {
 
     /// Flushes and closes the recording before this server exits.
     pub(crate) fn close(&self) {
-        self.bus.recorder().inspect(|recorder| recorder.close());
+        if let Some(recorder) = self.bus.recorder() {
+            stop_recorder(recorder, |recorder| recorder.close());
+        }
     }
 
     pub(super) fn recording(&self) -> Result<Recording> {

@@ -64,8 +64,10 @@ fn read_start(path: &Path) -> io::Result<Vec<u8>> {
 /// Returns whether a file holds a secret. One whose file system does not respond is assumed to.
 fn is_secret_file(path: &Path) -> bool {
     has_secret_name(path)
-        || qd_os::blocking::check_responds(path).is_err()
-        || read_start(path).is_ok_and(|text| !Redactor::configured().find(&text).is_empty())
+        || match crate::files::with_path(path, read_start) {
+            Ok(text) => !Redactor::configured().find(&text).is_empty(),
+            Err(error) => matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock),
+        }
 }
 
 /// Returns whether kubectl is asked for the values of a Secret.

@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
-    panes::{EXIT_NOT_STARTED, OutputPipe, check_enterable},
+    panes::{EXIT_NOT_STARTED, OutputPipe, is_gone},
     persist, record, replay, status,
 };
 
@@ -393,7 +393,7 @@ impl Session {
         if let Some(cwd @ None) = invocation::cwd_of(action) {
             let focused = self.model.focused().and_then(|id| self.panes.cwd(id));
             let dir = focused.or_else(|| self.settings.expand_paths(&PaneSpec::default()).cwd.map(Into::into));
-            if dir.is_some_and(|dir| qd_os::blocking::check_responds(&dir).is_ok() && check_enterable(&dir).is_err()) {
+            if dir.is_some_and(|dir| is_gone(&dir)) {
                 *cwd = Some("/".to_owned());
             }
         }
@@ -486,15 +486,9 @@ impl Session {
     pub(super) fn rename_session(&mut self, new: &str) -> Result<()> {
         let old = self.settings.name().to_owned();
         if new != old {
-            let is_lost = self.persist.archive().newest(new).is_some_and(|saved| !saved.ended);
-            if is_lost && self.settings.sockets().connect(new).is_err() {
-                return Err(
-                    format!("a saved session is named {new}; restore it, or run qd delete-session {new}").into(),
-                );
-            }
-            self.persist.await_writer();
+            self.persist.check_name_is_free(new, &self.settings)?;
             self.clients.rename_claim(new, &mut self.settings)?;
-            self.persist.archive().rename(&old, new);
+            self.persist.rename(new, &self.settings);
             self.settings.rename(new);
             self.model.set_name(new);
             self.records.configure(&self.settings, &mut self.chrome);

@@ -37,6 +37,7 @@ use crate::{
     panes::{OutputPipe, PANE_TURN, Panes, Slot},
     persist::{self, HolderResources, Persistence, Predecessor, SavedSlot, SavedState},
     plugins::Plugins,
+    process::SessionLog,
     record::Records,
     render::{self, Bars, Renderer},
     root::RootView,
@@ -102,12 +103,14 @@ pub fn serve(
         session.hand_over(&exe, form);
         // Its resources now belong to the next server.
         std::mem::forget(session);
+        SessionLog::await_stored();
         return served;
     }
     if served.is_ok() {
         session.clients.stop_listening();
     }
     drop(session);
+    SessionLog::await_stored();
     // This must come last: the holder restarts a server that exits before it.
     if let Some(link) = link.filter(|_| served.is_ok()) {
         link.bye();
@@ -132,7 +135,10 @@ pub fn serve_temporary(
         session.event_loop.end(error);
     }
     on_open(error);
-    session.run()
+    let served = session.run();
+    drop(session);
+    SessionLog::await_stored();
+    served
 }
 
 impl Session {
@@ -436,7 +442,7 @@ impl Session {
         if self.settings.take_change() {
             self.reload();
         }
-        if self.clients.has_attached() {
+        if self.clients.has_attached() || self.settings.is_unread() {
             self.settings.start_check(now, || self.event_loop.waker());
         }
     }
@@ -573,7 +579,7 @@ impl Session {
         self.clients.release_reserve();
         let losses = upgrade::suspend_engines(&mut self.panes);
         // Keys and requests that have arrived meanwhile.
-        self.clients.retire_replacement();
+        self.clients.retire_replacement(&self.settings);
         for id in self.clients.ids(|_| true) {
             self.on_client(id, true, true);
         }
@@ -602,5 +608,6 @@ impl Session {
         self.panes.close_all(SHUTDOWN_TIMEOUT);
         self.panes.registry().shut_down(ENGINE_STOP_TIMEOUT);
         self.records.close();
+        self.clients.abandon_hung_files(&self.settings);
     }
 }

@@ -70,7 +70,7 @@ impl Session {
             },
             Action::SearchEverything => {
                 let dir = self.panes.focused_dir(&self.model, &self.settings);
-                let past = self.records.past_sessions(&self.settings);
+                let past = self.records.past_sessions(&self.settings, &mut self.chrome);
                 SearchOverlay::open(dir, past, &self.model, &mut self.panes)?
             }
             _ => return Ok(()),
@@ -79,9 +79,9 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn session_list(&self) -> OpenOverlay {
+    pub(super) fn session_list(&mut self) -> OpenOverlay {
         let summary = persist::summary(&self.model, &self.panes);
-        sessions::list(&summary, self.persist.archive(), &self.settings)
+        sessions::list(&summary, self.persist.archive(), &self.settings, &mut self.chrome)
     }
 
     pub(super) fn overlay_outcome(&mut self, client: u32, outcome: Outcome) {
@@ -146,7 +146,9 @@ impl Session {
                 sessions::send_request(&old, request, &self.settings, &mut self.chrome);
             }
             (Purpose::EndSession(name), Submit::Confirmed) => self.end_session(Some(&name)),
-            (Purpose::ForgetSession(name), Submit::Confirmed) => self.persist.archive().forget(&name),
+            (Purpose::ForgetSession(name), Submit::Confirmed) => {
+                self.chrome.check(self.persist.forget(name, &self.settings));
+            }
             (Purpose::Leader, Submit::Pick { ids, .. }) => self.settings.choose_leader(&ids.concat(), &mut self.chrome),
             (Purpose::Search(id, direction), Submit::Text(text)) => {
                 self.chrome
@@ -359,7 +361,7 @@ impl Session {
                 self.event_loop
                     .set_task(record::save_view(filter, name, &self.settings)?);
             }
-            ConsoleOp::ViewPicker => self.chrome.open(pickers::saved_views(&self.settings)),
+            ConsoleOp::ViewPicker => self.chrome.open(pickers::saved_views(&self.settings)?),
             ConsoleOp::TourNext => self.chrome.request_tip(self.settings.keymap(), self.settings.fronts()),
             ConsoleOp::TourSkip => self.chrome.skip_tour(),
         }

@@ -20,7 +20,10 @@ use crate::{
     error::Result,
     event_loop::Ready,
     overlays::{new_pane, prompts},
-    panes::{EXIT_NOT_STARTED, Preparation, Slot, Startup, exit_code, keep_choice, size_of},
+    panes::{
+        EXIT_NOT_STARTED, Preparation, Prepared, Progress, SavedTerminal, Slot, Startup, exit_code, keep_choice,
+        size_of,
+    },
     process::shell_command,
     record::replay_action,
 };
@@ -133,8 +136,8 @@ impl Session {
 
     /// Opens a pane that the model has added. One that cannot be opened shows the error.
     pub(super) fn spawn(&mut self, id: PaneId, spec: PaneSpec) {
-        let (spec, checked, saved) = match self.panes.prepare(id, spec, &self.settings) {
-            Preparation::Now(spec, checked, saved) => (spec, checked, saved),
+        let (spec, saved) = match self.panes.prepare(id, spec, &self.settings) {
+            Preparation::Now(spec, saved) => (spec, saved),
             Preparation::Later(slot, state) => {
                 self.records.connect(id, slot.spec(), &self.settings);
                 if slot.is_deferred() {
@@ -144,7 +147,19 @@ impl Session {
             }
         };
         let outlet = self.records.connect(id, &spec, &self.settings);
-        let opened = checked.and_then(|()| self.open_pane(id, &spec, &outlet));
+        match self.start_open(id, &spec, &outlet) {
+            Progress::Finished(prepared) => self.complete_spawn(id, spec, prepared, saved),
+            Progress::Pending(pending) => {
+                self.records.suspend_pipes(id);
+                let placeholder = self.panes.defer_open(spec, pending, saved);
+                self.install(id, placeholder, PaneState::Running);
+            }
+        }
+    }
+
+    /// Gives a pane its slot, or shows why it could not be opened.
+    fn complete_spawn(&mut self, id: PaneId, spec: PaneSpec, prepared: Result<Prepared>, saved: SavedTerminal) {
+        let opened = self.finish_open(id, &spec, prepared);
         self.records.resume_pipes(id);
         match opened.map_err(|error| error.to_string()) {
             Ok(pane) => self.install(id, Slot::new(pane, spec), PaneState::Running),
@@ -159,20 +174,37 @@ impl Session {
         self.panes.restore_terminal(id, saved);
     }
 
-    /// Starts a pane's program or engine.
-    fn open_pane(&mut self, id: PaneId, spec: &PaneSpec, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>> {
+    /// Replaces the placeholder of a pane whose open had stalled.
+    fn complete_late_spawn(&mut self, id: PaneId, prepared: Result<Prepared>, saved: SavedTerminal) {
+        let Some((spec, placeholder)) = self.panes.take_for_reopening(id) else {
+            return;
+        };
+        self.complete_spawn(id, spec, prepared, saved);
+        if let Some(slot) = self.panes.get_mut(id) {
+            slot.is_chosen = placeholder.is_chosen;
+        }
+        self.relayout(|_| true);
+        self.after_pane(id);
+    }
+
+    /// Runs the part of opening a pane that uses files, on another thread.
+    fn start_open(&mut self, id: PaneId, spec: &PaneSpec, outlet: &Arc<Outlet>) -> Progress {
         let kind = self.panes.registry().kind(&spec.kind);
         if kind.is_some_and(|kind| kind.has_control_socket) {
-            // A control socket needs a directory, and a name that no running engine has.
+            // A control socket needs a directory.
             self.clients.restore_socket(&mut self.settings);
-            self.settings.sockets().link_engines();
         }
+        let (size, variables) = (size_of(id, &self.model), self.clients.variables());
+        let started = self.panes.start(id, spec, size, outlet, &self.settings, variables);
+        started.unwrap_or_else(|error| Progress::Finished(Err(error)))
+    }
+
+    fn finish_open(&mut self, id: PaneId, spec: &PaneSpec, prepared: Result<Prepared>) -> Result<Box<dyn Pane>> {
         if self.panes.iter().len() == 0 && spec.kind == PaneSpec::TERMINAL {
             // The first shell matters more than a fourth client.
             self.clients.release_reserve();
         }
-        let (size, variables) = (size_of(id, &self.model), self.clients.variables());
-        let opened = self.panes.start(id, spec, size, outlet, &self.settings, variables);
+        let opened = self.panes.finish_open(id, spec, prepared, &self.settings);
         self.clients.refill_reserve();
         opened
     }
@@ -186,7 +218,6 @@ impl Session {
     /// Adds a pane only if it can be opened. Otherwise the layout is unchanged, and no program sees a resize.
     pub(super) fn add_pane(&mut self, mut spec: PaneSpec) -> Result<()> {
         new_pane::make_name_unique(&mut spec, &self.panes);
-        self.panes.check_paths(&spec, &self.settings)?;
         let (before, mut other_effects) = (self.model.clone(), Vec::new());
         for effect in self.model.apply(&new_pane::place_view(spec, &before).into())? {
             let Effect::Spawn { pane: id, spec } = effect else {
@@ -194,7 +225,8 @@ impl Session {
                 continue;
             };
             let (outlet, fields) = (self.records.connect(id, &spec, &self.settings), opened_fields(&spec));
-            match self.open_pane(id, &spec, &outlet) {
+            let prepared = self.start_open(id, &spec, &outlet).or_cancel();
+            match self.finish_open(id, &spec, prepared) {
                 Ok(pane) => self.install(id, Slot::new(pane, spec), PaneState::Running),
                 Err(error) => {
                     self.records.disconnect(id, &mut self.panes);
@@ -305,6 +337,7 @@ impl Session {
             None => {}
             Some(Startup::Choosing) => self.after_pane(id),
             Some(Startup::Open) => self.respawn(id),
+            Some(Startup::Prepared(prepared, saved)) => self.complete_late_spawn(id, prepared, saved),
             Some(Startup::Chosen { original, chosen }) => {
                 self.respawn(id);
                 if self.panes.pane(id).is_some_and(|pane| pane.is_dead()) {

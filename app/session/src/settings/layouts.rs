@@ -6,7 +6,7 @@ use qd_config::{Config, LoadedConfig, PluginConfig};
 use qd_mux::LayoutSpec;
 use qd_pane::Fronts;
 
-use crate::error::Result;
+use crate::{error::Result, files};
 
 /// The size limit of layouts, themes and saved views.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
@@ -64,11 +64,19 @@ pub(super) fn find_layout(
     let paths = [name.into(), qd_os::path::expand(name), dir.join(name)]
         .into_iter()
         .filter(|_| is_path);
+    let mut warnings = Vec::new();
     for file in &paths.chain([dir.join(format!("{name}.kdl"))]).collect::<Vec<_>>() {
-        let read = qd_os::blocking::check_responds(file).and_then(|()| qd_os::input::read_text(file, MAX_FILE_BYTES));
-        let text = match read {
+        let text = match files::read_text(file, MAX_FILE_BYTES) {
             Ok(t) => t,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
+            // A session must open while the home directory hangs.
+            Err(e) if e.kind() == std::io::ErrorKind::TimedOut && qd_config::builtin_layout(name).is_some() => {
+                warnings.push(format!(
+                    "cannot read {}: {e}; using the built-in layout",
+                    file.display()
+                ));
+                continue;
+            }
             Err(e) => return Err(format!("cannot read the layout {}: {e}", file.display()).into()),
         };
         let mut found = parse_layout(&text, &file.to_string_lossy(), plugins)?;
@@ -79,7 +87,8 @@ pub(super) fn find_layout(
         Some(text) => {
             let (mut layout, findings) = parse_layout(text, name, plugins)?;
             layout.remove_kinds(&|kind| fronts.missing_engine_error(kind).is_some());
-            Ok((layout, findings))
+            warnings.extend(findings);
+            Ok((layout, warnings))
         }
         None if name.contains('/') => Err(format!("there is no layout file {name}").into()),
         None => Err(format!(
@@ -93,7 +102,7 @@ pub(super) fn find_layout(
 /// Adds the swap layouts of `NAME.swap.kdl`, as zellij does.
 fn with_arrangements(found: &mut FoundLayout, layout: &Path, plugins: &PluginConfig) -> Result<()> {
     let file = layout.with_extension("swap.kdl");
-    let text = match qd_os::input::read_text(&file, MAX_FILE_BYTES) {
+    let text = match files::read_text(&file, MAX_FILE_BYTES) {
         Ok(t) => t,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(format!("cannot read the layouts in {}: {e}", file.display()).into()),
@@ -124,9 +133,12 @@ pub(super) fn parse_layout(text: &str, file: &str, plugins: &PluginConfig) -> Re
     }
 }
 
-/// Returns whether a plugin's file exists.
+/// Returns whether a plugin's file exists and responds.
 pub(crate) fn is_installed(location: &str) -> bool {
     let path = location.strip_prefix("file:").map(qd_os::path::expand);
-    path.is_none_or(|path| qd_os::blocking::check_responds(&path).is_ok())
-        && qd_plugin::is_installed(location, Path::new("/"))
+    // Other locations are looked for in the plugin directories, of which this is the first.
+    let in_home = || qd_os::xdg::DATA.find().unwrap_or_default().join("quarterdeck/plugins");
+    let location = location.to_owned();
+    let find = move || Ok(qd_plugin::is_installed(&location, Path::new("/")));
+    qd_os::blocking::run(path.unwrap_or_else(in_home), find).unwrap_or(false)
 }

@@ -7,22 +7,24 @@ mod storage;
 mod themes;
 
 use std::{
+    io,
     path::{Path, PathBuf},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use qd_config::{Config, Hints, LoadedConfig, PluginConfig, Severity};
+use qd_config::{Config, Hints, LoadedConfig, PluginConfig, Severity, Toggle};
 use qd_core::Wake;
 use qd_mux::{Frames, Keymap, LayoutSource, Mode, Model, PaneOp, PaneSpec};
 use qd_os::blocking::BlockingCall;
 use qd_pane::{CopyOnSelect, Fronts, TerminalOptions};
-use qd_sockets::{SocketDir, SocketError};
+use qd_sockets::SocketDir;
 use qd_ui::Theme;
 
 use self::storage::StorageNames;
 use crate::{
     chrome::{Chrome, Level},
     error::Result,
+    files,
     replay::Replay,
     temporary::{self, TemporarySession},
 };
@@ -37,9 +39,20 @@ pub use themes::{configured_theme, find_theme, theme_dir};
 pub const OPTIONS_VARIABLE: &str = "QD_OPTIONS";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Loads the configuration of this session: the file, and the options that it was started with.
-fn load_config(path: &Path) -> LoadedConfig {
-    let mut loaded = qd_config::load(path);
+/// A configuration file's contents, and its modification time before they were read.
+type ConfigFile = (io::Result<Vec<u8>>, Option<SystemTime>);
+
+/// Fails only if the file's system does not respond.
+fn read_config(path: &Path) -> io::Result<ConfigFile> {
+    files::with_path(path, |path| {
+        let modified = stamp(path);
+        Ok((qd_config::read(path), modified))
+    })
+}
+
+/// Parses the configuration of this session: the file, and the options that it was started with.
+fn parse_config(bytes: io::Result<Vec<u8>>, path: &Path) -> LoadedConfig {
+    let mut loaded = qd_config::parse_read(bytes, path);
     if let Ok(text) = std::env::var(OPTIONS_VARIABLE)
         && loaded.override_options(&text).is_err()
     {
@@ -90,12 +103,22 @@ pub(crate) struct Settings {
     stamp: Option<SystemTime>,
     check: Option<BlockingCall<Option<SystemTime>>>,
     next_check: Instant,
+    /// Whether the last attempt to read that file timed out, so that it is reloaded when it responds.
+    is_unread: bool,
 }
 
 impl Settings {
     /// Loads the configuration and reports its problems. Returns `None` if not even a built-in theme can be read.
     pub(crate) fn load(fronts: Fronts, options: Options, chrome: &mut Chrome) -> Option<Self> {
-        let (loaded, now) = (load_config(&options.config_path), Instant::now());
+        let file = read_config(&options.config_path);
+        let is_unread = file.is_err();
+        let (bytes, stamp) = file.unwrap_or_else(|error| (Err(error), None));
+        let (mut loaded, now) = (parse_config(bytes, &options.config_path), Instant::now());
+        if is_unread {
+            // The file may turn the recorder off, name secrets to redact, or keep more than the default limits do.
+            loaded.config.recorder = Toggle::Off;
+            chrome.log(Level::Warn, "nothing is recorded until the configuration can be read");
+        }
         let theme = theme_of(&loaded.config, None, chrome)?;
         report_diagnostics(&loaded, chrome);
         Some(Self {
@@ -108,7 +131,8 @@ impl Settings {
             plugins: plugin_config(fronts, &loaded, options.cwd.clone()),
             config: loaded.config,
             keymap: loaded.keymap,
-            stamp: stamp(&options.config_path),
+            stamp,
+            is_unread,
             temporary: None,
             check: None,
             next_check: now,
@@ -117,8 +141,18 @@ impl Settings {
     }
 
     /// Reloads the configuration. Invalid settings are reported and keep their defaults. Returns whether all were valid.
+    /// If the file does not respond, the current configuration stays active.
     pub(crate) fn reload(&mut self, chrome: &mut Chrome) -> bool {
-        let loaded = load_config(&self.options.config_path);
+        let path = &self.options.config_path;
+        let file = read_config(path);
+        self.is_unread = file.is_err();
+        let loaded = match file {
+            Ok((bytes, _)) => parse_config(bytes, path),
+            Err(error) => {
+                chrome.report(Level::Error, format!("cannot read {}: {error}", path.display()));
+                return false;
+            }
+        };
         report_diagnostics(&loaded, chrome);
         let is_valid = !loaded.has_errors();
         self.plugins = plugin_config(self.fronts, &loaded, self.options.cwd.clone());
@@ -162,8 +196,9 @@ impl Settings {
         self.next_check = now + CHECK_INTERVAL;
         if self.check.is_none() {
             let (path, known, wake) = (self.options.config_path.clone(), self.stamp, waker());
+            let is_unread = self.is_unread;
             let finished = move |found| {
-                if found != known {
+                if found != known || is_unread {
                     wake();
                 }
             };
@@ -171,13 +206,19 @@ impl Settings {
         }
     }
 
-    /// Returns whether a check has finished and found the file changed.
+    /// Returns whether the file is yet to be read, so that it must be checked even while no client is attached.
+    pub(crate) fn is_unread(&self) -> bool {
+        self.is_unread
+    }
+
+    /// Returns whether a check has finished and found the file changed, or readable at last.
     pub(crate) fn take_change(&mut self) -> bool {
         let Some(found) = self.check.as_ref().and_then(BlockingCall::try_take) else {
             return false;
         };
         self.check = None;
         std::mem::replace(&mut self.stamp, found) != found
+            || self.is_unread && read_config(&self.options.config_path).is_ok()
     }
 
     pub(crate) fn options(&self) -> &Options {
@@ -215,16 +256,15 @@ impl Settings {
 
     /// Takes the name that a previous server gave the session.
     pub(crate) fn adopt_name(&mut self, name: &str) {
-        match StorageNames::new(&self.options.state_dir).get(name) {
-            Some(storage) => (self.options.name, self.storage_name) = (name.to_owned(), storage),
-            None => self.rename(name),
+        match StorageNames::new(&self.options.state_dir).find(name) {
+            Ok(Some(storage)) => (self.options.name, self.storage_name) = (name.to_owned(), storage),
+            Ok(None) => self.rename(name),
+            Err(_) => name.clone_into(&mut self.options.name),
         }
     }
 
     pub(crate) fn rename(&mut self, name: &str) {
-        let names = StorageNames::new(&self.options.state_dir);
-        names.set(name, &self.storage_name);
-        names.remove(self.name());
+        StorageNames::new(&self.options.state_dir).rename(self.name(), name, &self.storage_name);
         name.clone_into(&mut self.options.name);
     }
 
@@ -244,9 +284,9 @@ impl Settings {
         &self.options.sockets
     }
 
-    /// Creates the directory of the sockets again, which may move it.
-    pub(crate) fn reopen_sockets(&mut self) -> Result<(), SocketError> {
-        self.options.sockets.reopen().map(|dir| self.options.sockets = dir)
+    /// Sets the directory of the sockets, which may have moved when it was created again.
+    pub(crate) fn set_sockets(&mut self, dir: SocketDir) {
+        self.options.sockets = dir;
     }
 
     /// Returns the session's creation time, since the Unix epoch.
@@ -355,16 +395,21 @@ impl Settings {
 
     /// Returns whether the user has never run a session, and records that they now have.
     pub(crate) fn take_first_run(&self) -> bool {
-        let marker = self.options.state_dir.join("greeted");
-        if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {
+        let has_config = self.stamp.is_some() || self.is_unread;
+        if has_config || self.options.replay.is_some() {
             return false;
         }
-        if let Err(e) =
-            qd_os::private::create_dir_all(&self.options.state_dir).and_then(|()| qd_os::private::write(&marker, ""))
-        {
-            tracing::warn!("cannot write {}: {e}", marker.display());
-        }
-        true
+        let dir = self.options.state_dir.clone();
+        let is_first = files::with_path(dir.join("greeted"), move |marker| {
+            if marker.exists() {
+                return Ok(false);
+            }
+            if let Err(e) = qd_os::private::create_dir_all(dir).and_then(|()| qd_os::private::write(marker, "")) {
+                tracing::warn!("cannot write {}: {e}", marker.display());
+            }
+            Ok(true)
+        });
+        is_first.unwrap_or(false)
     }
 
     /// Sets the leader for this session, and saves it if there is no configuration file yet.
@@ -375,17 +420,24 @@ impl Settings {
         let path = self.options.config_path.clone();
         let line = format!("keybinds leader=\"{key}\" {{\n}}\n");
         let file = path.display();
-        let text = if path.exists() {
-            let line = line.trim().replace('\n', " ");
-            format!("{key} opens the menu in this session. To keep it: {line} in {file}")
-        } else {
-            let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-            let written = created.and_then(|()| std::fs::write(&path, line));
-            self.stamp = stamp(&path);
-            match written {
-                Ok(()) => format!("{key} opens the menu, written to {file}"),
-                Err(e) => format!("{key} opens the menu in this session; cannot write {file}: {e}"),
+        let contents = line.clone();
+        let created = files::with_path(&path, move |path| {
+            if path.exists() {
+                return Ok(None);
             }
+            path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            std::fs::write(path, contents).map(|()| Some(stamp(path)))
+        });
+        let text = match created {
+            Ok(None) => {
+                let line = line.trim().replace('\n', " ");
+                format!("{key} opens the menu in this session. To keep it: {line} in {file}")
+            }
+            Ok(Some(modified)) => {
+                self.stamp = modified;
+                format!("{key} opens the menu, written to {file}")
+            }
+            Err(e) => format!("{key} opens the menu in this session; cannot write {file}: {e}"),
         };
         chrome.report(Level::Info, text);
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use qd_mux::PaneSpec;
 
 use super::Settings;
+use crate::files;
 
 /// The settings of engine panes that name files to read when the pane opens, one on each line.
 pub(crate) const INPUT_SETTINGS: &[&str] = &[
@@ -26,9 +27,13 @@ pub(crate) fn is_path_setting(name: &str) -> bool {
         || INPUT_SETTINGS.contains(&name)
 }
 
+fn is_there(path: &str) -> bool {
+    files::exists(path).unwrap_or(false)
+}
+
 /// Expands `~` and variables in a path, unless a file has this very name.
 fn expand(path: &str) -> String {
-    if !path.contains(['~', '$']) || Path::new(path).is_absolute() && Path::new(path).exists() {
+    if !path.contains(['~', '$']) || Path::new(path).is_absolute() && is_there(path) {
         return path.to_owned();
     }
     qd_os::path::expand_with(path, |name| std::env::var(name).ok())
@@ -63,16 +68,16 @@ impl Settings {
         spec
     }
 
-    /// Returns the first shell that exists: the configured one, `$SHELL` or `/bin/sh`.
+    /// Returns the first shell that exists and responds: the configured one, `$SHELL` or `/bin/sh`.
     pub(crate) fn shell(&self) -> String {
         let env = std::env::var("SHELL").ok();
-        let there = |s: &String| !s.is_empty() && (!s.starts_with('/') || Path::new(s).exists());
+        let there = |s: &String| !s.is_empty() && (!s.starts_with('/') || is_there(s));
         self.config
             .shell
             .as_deref()
             .map(expand)
             .filter(there)
-            .or(env.filter(there))
+            .or_else(|| env.filter(there))
             .unwrap_or_else(|| "/bin/sh".to_owned())
     }
 }

@@ -8,6 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use qd_os::blocking;
+
+#[derive(Clone)]
 pub(super) struct StorageNames {
     dir: PathBuf,
 }
@@ -19,7 +22,33 @@ impl StorageNames {
         }
     }
 
-    pub(super) fn get(&self, session: &str) -> Option<String> {
+    /// Returns a session's recorded storage name. Fails if the directory does not respond.
+    pub(super) fn find(&self, session: &str) -> io::Result<Option<String>> {
+        let (names, session) = (self.clone(), session.to_owned());
+        blocking::run(&self.dir, move || Ok(names.get(&session)))
+    }
+
+    /// Returns a session's storage name: the recorded one, or else one that no other session has. If the directory does
+    /// not respond, that is the session's own name.
+    pub(super) fn claim(&self, session: &str) -> String {
+        let (names, name) = (self.clone(), session.to_owned());
+        blocking::run(&self.dir, move || Ok(names.get_or_assign(&name))).unwrap_or_else(|_| session.to_owned())
+    }
+
+    /// Records that the session with this storage name has been renamed.
+    pub(super) fn rename(&self, old: &str, new: &str, storage: &str) {
+        let (names, [old, new, storage]) = (self.clone(), [old, new, storage].map(str::to_owned));
+        let rename = move || {
+            names.set(&new, &storage);
+            names.remove(&old);
+            Ok(())
+        };
+        if let Err(error) = blocking::run(&self.dir, rename) {
+            tracing::warn!("cannot record the new name in {}: {error}", self.dir.display());
+        }
+    }
+
+    fn get(&self, session: &str) -> Option<String> {
         fs::read_link(self.dir.join(session))
             .ok()?
             .into_os_string()
@@ -27,8 +56,7 @@ impl StorageNames {
             .ok()
     }
 
-    /// Returns a session's storage name: the recorded one, or else one that no other session has.
-    pub(super) fn claim(&self, session: &str) -> String {
+    fn get_or_assign(&self, session: &str) -> String {
         self.get(session).unwrap_or_else(|| {
             let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
             let taken = Vec::from_iter(entries.filter_map(|entry| self.get(entry.file_name().to_str()?)));
@@ -44,7 +72,7 @@ impl StorageNames {
         })
     }
 
-    pub(super) fn set(&self, session: &str, storage: &str) {
+    fn set(&self, session: &str, storage: &str) {
         let link = || -> io::Result<()> {
             qd_os::private::create_dir_all(&self.dir)?;
             self.remove(session);
@@ -58,7 +86,7 @@ impl StorageNames {
         }
     }
 
-    pub(super) fn remove(&self, session: &str) {
+    fn remove(&self, session: &str) {
         let _absent = fs::remove_file(self.dir.join(session));
     }
 }

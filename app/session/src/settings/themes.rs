@@ -1,11 +1,12 @@
 //! Finds themes: the user's TOML and KDL files, those in the configuration, and the built-in ones.
 
-use std::path::PathBuf;
+use std::{io, path::PathBuf};
 
 use qd_config::{Config, KdlTheme, Paths};
 use qd_ui::Theme;
 
 use super::layouts::MAX_FILE_BYTES;
+use crate::files;
 
 /// Returns the directory of the user's themes.
 #[must_use]
@@ -14,19 +15,21 @@ pub fn theme_dir(config: &Config) -> PathBuf {
     config.theme_dir.as_deref().map_or_else(default, qd_os::path::expand)
 }
 
-fn files(config: &Config, extension: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(theme_dir(config)).into_iter().flatten().flatten();
-    let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
+fn theme_files(config: &Config, extension: &str) -> io::Result<Vec<PathBuf>> {
+    let mut paths = files::list(theme_dir(config))?;
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
-    paths.sort();
-    paths
+    Ok(paths)
 }
 
 /// The themes in KDL, whose names need not be their files', and the errors in the files.
 fn kdl_themes(config: &Config) -> (Vec<KdlTheme>, Vec<String>) {
     let (mut themes, mut errors) = (config.themes.clone(), Vec::new());
-    for path in files(config, "kdl") {
-        match qd_os::input::read_text(&path, MAX_FILE_BYTES) {
+    let paths = theme_files(config, "kdl").unwrap_or_else(|error| {
+        errors.push(format!("cannot read {}: {error}", theme_dir(config).display()));
+        Vec::new()
+    });
+    for path in paths {
+        match files::read_text(&path, MAX_FILE_BYTES) {
             Ok(text) => {
                 let (found, findings) = qd_config::load_themes(&text, &path.to_string_lossy());
                 themes.extend(found);
@@ -48,7 +51,7 @@ pub fn find_theme(name: &str) -> Result<Theme, String> {
 pub fn configured_theme(config: &Config, name: &str) -> Result<Theme, String> {
     let file = theme_dir(config).join(format!("{name}.toml"));
     if !name.contains('/')
-        && let Ok(text) = qd_os::input::read_text(&file, MAX_FILE_BYTES)
+        && let Ok(text) = files::read_text(&file, MAX_FILE_BYTES)
     {
         return Theme::parse(&text, &file.to_string_lossy()).map_err(|e| e.to_string());
     }
@@ -68,7 +71,8 @@ pub fn configured_theme(config: &Config, name: &str) -> Result<Theme, String> {
 pub(super) fn theme_names(config: &Config) -> Vec<String> {
     let mut names: Vec<String> = Theme::builtin_names().iter().map(|name| (*name).to_owned()).collect();
     names.extend(
-        files(config, "toml")
+        theme_files(config, "toml")
+            .unwrap_or_default()
             .iter()
             .filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned())),
     );

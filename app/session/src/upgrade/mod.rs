@@ -28,6 +28,7 @@ use crate::{
     clients::Clients,
     error::Result,
     event_loop::RunState,
+    files,
     panes::Panes,
     process::probe,
 };
@@ -74,7 +75,9 @@ fn handover_obstacle(exe: &Path, panes: &Panes, clients: &Clients) -> Option<Str
             "would restart, because the session's first socket is unreachable: {e}"
         ));
     }
-    let formats = probe::output(Command::new(exe).arg("handover-formats"), PROBE_TIMEOUT).unwrap_or_default();
+    let mut command = Command::new(exe);
+    let probe = move || probe::output(command.arg("handover-formats"), PROBE_TIMEOUT);
+    let formats = files::finish(exe, probe).ok().flatten().unwrap_or_default();
     let (exe, fronts) = (exe.display(), panes.registry().fronts());
     let kinds = || panes.iter().map(|(_, slot)| &slot.spec().kind);
     let is_used = |engine: &&str| kinds().any(|kind| fronts.engine_of(kind) == *engine);
@@ -201,7 +204,7 @@ impl Upgrade {
         if !self.holder.as_ref().is_some_and(Link::process_messages) {
             return Err("the session's holder process has exited, so a new server would lose the terminals".into());
         }
-        let file = std::fs::metadata(&exe).map_err(|e| format!("{}: {e}", exe.display()))?;
+        let file = files::with_path(&exe, Path::metadata).map_err(|e| format!("{}: {e}", exe.display()))?;
         if !exe.is_absolute() || !file.is_file() || file.permissions().mode() & 0o111 == 0 {
             return Err(format!("{} is not an executable file", exe.display()).into());
         }

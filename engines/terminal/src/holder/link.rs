@@ -221,7 +221,12 @@ impl Link {
     }
 
     /// Starts a program on a new PTY. Returns the key, the PID, the master and the store.
-    pub(crate) fn spawn(&self, meta: u32, spec: &SpawnSpec, resolved: Option<ResolvedProgram>) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
+    pub(crate) fn spawn(
+        &self,
+        meta: u32,
+        spec: &SpawnSpec,
+        resolved: Option<ResolvedProgram>,
+    ) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
         let mut exits = self.exits();
         if exits.gone {
             return Err(LinkError::Gone);

@@ -71,7 +71,11 @@ fn arguments(spec: &PaneSpec, kind: EventKind) -> Result<Vec<String>, Refused> {
     Ok(options.into_iter().chain(["--".to_owned(), operand]).collect())
 }
 
-pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec, kind: EventKind) -> Result<Box<dyn Pane + Send>, Refused> {
+pub(super) fn open(
+    context: &OpenContext<'_>,
+    spec: &PaneSpec,
+    kind: EventKind,
+) -> Result<Box<dyn Pane + Send>, Refused> {
     let store = Arc::new(Mutex::new(EventStore::default()));
     let (shared, source) = (Arc::clone(&store), context.outlet.source().clone());
     let clock = Arc::clone(context.outlet.bus().clock());
