@@ -218,6 +218,7 @@ SUITES = [
               needs_root=True, is_slow=True, installs=("journalctl",)),
         Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
         Suite("sick-server", f"{REAL}/sick_server.py", programs=("tmux", "ip", "pgrep", "setpriv", "prlimit"), needs_root=True),
+        Suite("hung-directories", f"{REAL}/hung_directories.py", programs=("tmux",), needs_root=True),
         Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
     ]),
     *covering(fronts("*"), [
