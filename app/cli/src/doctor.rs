@@ -124,7 +124,7 @@ fn logs() -> CheckResult {
                 .map(|entry| entry.path()),
         );
     }
-    let mut paths = files.iter().map(PathBuf::as_path).chain([dir]);
+    let mut paths = files.iter().map(PathBuf::as_path).chain(Some(dir));
     if let Some((path, error)) = paths.find_map(|path| mounts::check(path).err().map(|error| (path, error))) {
         return Warning(format!("{}: {error}", path.display()));
     }

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -24,7 +24,7 @@ pub(super) fn run(query: &Query, reason: &str) -> Result<(), Failure> {
     let stop = stop_flag()?;
     let _raw_mode = RawModeGuard::enter().context("cannot use the terminal")?;
     for state in sampling::watch() {
-        output::print(&screen(&page(&state, query, reason), terminal_size()));
+        output::print(&screen(&page(&Arc::new(state), query, reason), terminal_size()));
         if await_quit() || stop.load(Ordering::Relaxed) {
             break;
         }
@@ -39,7 +39,7 @@ fn terminal_size() -> (usize, usize) {
     known.map_or(DEFAULT_SIZE, |size| (size.ws_col.into(), size.ws_row.into()))
 }
 
-fn page(state: &HostState, query: &Query, reason: &str) -> String {
+fn page(state: &Arc<HostState>, query: &Query, reason: &str) -> String {
     let heading = format!("Simple view without findings (q quits): {reason}");
     let notices = [&heading].into_iter().chain(&state.sample.notices);
     let mut page: String = notices.map(|notice| escape_line(notice) + "\n").collect();
