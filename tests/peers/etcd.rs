@@ -40,6 +40,18 @@ impl Etcd {
         etcd
     }
 
+    /// Starts another cluster on the client port of a member that has ended.
+    #[allow(dead_code, reason = "not every test needs one")]
+    pub(crate) fn start_stranger(&self, i: usize) -> Self {
+        let mut stranger = Self {
+            dir: tempfile::tempdir().unwrap(),
+            members: vec![(self.members[i].0, ports(1)[0], None)],
+            tls: None,
+        };
+        stranger.run(0);
+        stranger
+    }
+
     /// Returns the data directory.
     #[allow(dead_code, reason = "not every test looks there")]
     pub(crate) fn dir(&self) -> &Path {

@@ -10,10 +10,13 @@ import base64
 import json
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
 import sys
+import tempfile
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -143,6 +146,57 @@ def check_data():
     wait_for_verdict(etcd, "unknown", "authentication failed", USER="root:wrong")
     wait_for_verdict(etcd, "yes", USER="root", PASSWORD="secret")
     kill(*etcd.members, *other.members)
+
+
+def advertise(etcd: Etcd, index: int, urls: str, *flags: str) -> None:
+    """Restarts a member with other advertised URLs, and waits until the first member lists them."""
+    kill(etcd.members[index])
+    etcd.flags = (*etcd.flags, "--advertise-client-urls", urls)
+    etcd.members[index] = etcd.start(index)
+
+    def is_listed() -> bool:
+        listed = json.loads(etcd.ctl(*flags, "member", "list", "-w", "json").stdout or "{}").get("members", [])
+        return any(set(member.get("clientURLs", [])) == set(urls.split(",")) for member in listed)
+
+    until("the advertised URLs", is_listed)
+
+
+def enable_login(etcd: Etcd, password: str, *flags: str) -> None:
+    for words in f"user add root:{password}", "user grant-role root root", "auth enable":
+        etcd.ctl("--command-timeout=60s", *flags, *words.split(), check=True)
+
+
+def check_stranger() -> None:
+    etcd, other = cluster(3), cluster(1)
+    advertise(etcd, 2, other.urls[0])
+    enable_login(etcd, "secret")
+    enable_login(other, "different")
+    for endpoints, text in (etcd.urls[:1], "belongs to another cluster"), (etcd.urls, "3 of 3 members"):
+        wait_for_verdict(etcd, "yes", text, USER="root:secret", ENDPOINTS=",".join(endpoints))
+    until("the snapshot", lambda: run(etcd, "snapshot save stranger.db", None, USER="root:secret").returncode == 0)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{other.urls[0]}/metrics") as response:
+        calls = dict(re.findall(r'grpc_server_started_total\{grpc_method="(\w+)".* (\d+)', response.read().decode()))
+    assert calls["Watch"] != "0" and calls["Authenticate"] == calls["Snapshot"] == "0", calls
+    both = f"{other.urls[0]},{etcd.urls[0]}"
+    until("the mismatch", lambda: "cluster ID mismatch" in run(etcd, "health", None, USER="root:secret", ENDPOINTS=both).stdout)
+    kill(*etcd.members, *other.members)
+
+
+def check_tls_is_kept() -> None:
+    directory = Path(tempfile.mkdtemp(dir=kvlib.WORK))
+    etcd = Etcd(3, *tls_flags(directory), scheme="https")
+    files = {"CACERT": f"{directory}/ca.crt", "CERT": f"{directory}/healthcheck-client.crt", "KEY": f"{directory}/healthcheck-client.key"}
+    flags = [f"--{name.lower()}={path}" for name, path in files.items()]
+    wait_for_verdict(etcd, "yes", "3 of 3 members", **files)
+    [address] = kvlib.free_addresses(1)
+    with socket.create_server(("127.0.0.1", int(address.split(":")[1]))) as plain:
+        advertise(etcd, 2, f"http://{address},{etcd.urls[2]}", *flags)
+        wait_for_verdict(etcd, "yes", "3 of 3 members", **files)
+        advertise(etcd, 2, f"http://{address}", *flags)
+        wait_for_verdict(etcd, "yes", "n3 is unknown (it advertises no https URL", **files)
+        until("the snapshot", lambda: run(etcd, "snapshot save tls.db", None, **files).returncode == 0)
+        assert not select.select([plain], [], [], 0)[0], "qd connected without TLS"
+    kill(*etcd.members)
 
 
 def check_pane():

@@ -1,7 +1,7 @@
 //! The engine: starts the probes, publishes their combined results, and runs each command in a task.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -14,6 +14,7 @@ use crate::{
     Attachment, Tls,
     actions::act,
     dial::{Address, Dialer, SetupError},
+    identity::{AddressSource, CheckedLink},
     keys::{self, Write},
     pool::{MemberPool, MemberRoute},
     probe::{self, ProbeEvent},
@@ -65,6 +66,8 @@ pub struct EtcdEngine;
 struct Probes {
     dialer: Dialer,
     login: Arc<Login>,
+    /// The ID of the cluster that responded first.
+    cluster: Arc<OnceLock<u64>>,
     clients: Vec<Client>,
     out: mpsc::Sender<ProbeEvent>,
 }
@@ -75,6 +78,7 @@ impl Probes {
         &mut self,
         known: &mut ClusterState,
         text: &str,
+        source: AddressSource,
         origin: Option<Address>,
         cx: &Context<EtcdEngine>,
     ) -> Result<(), SetupError> {
@@ -85,7 +89,12 @@ impl Probes {
             Duration::ZERO
         };
         let dialer = self.dialer.clone().with_origin(origin);
-        let client = Client::new(dialer.channel(&address)?, Arc::clone(&self.login));
+        let mut client = Client::new(dialer.channel(&address)?, Arc::clone(&self.login));
+        // A named endpoint without a login has nothing to lose before its first status identifies it.
+        if source != AddressSource::User || self.login.has_user() {
+            let cluster = Arc::clone(&self.cluster);
+            client = client.with_link(CheckedLink::new(dialer.clone(), address.clone(), source, cluster));
+        }
         let probe = known.seen.len();
         known.seen.push(EndpointState::new(text.to_owned()));
         self.clients.push(client.clone());
@@ -99,7 +108,10 @@ impl Probes {
         if known.seen.iter().any(|s| s.last.is_none()) {
             return;
         }
-        let missing: Vec<String> = known
+        if known.cluster != 0 {
+            self.cluster.get_or_init(|| known.cluster);
+        }
+        let missing: Vec<(AddressSource, String)> = known
             .members
             .iter()
             .filter(|m| {
@@ -108,17 +120,17 @@ impl Probes {
                     .iter()
                     .any(|s| s.member == Some(m.id) || m.client_urls.contains(&s.address))
             })
-            .filter_map(|m| m.client_urls.first().cloned())
+            .filter_map(|member| Some((AddressSource::Member(member.id), known.client_url(member)?.clone())))
             .collect();
         let origin = known
             .seen
             .iter()
             .find(|s| s.member.is_some())
             .and_then(|s| Address::parse(&s.address).ok());
-        for url in missing {
+        for (source, url) in missing {
             if known.seen.len() < MAX_MEMBERS {
                 // A member that advertises an invalid address is shown as unreachable.
-                let _ = self.add(known, &url, origin.clone(), cx);
+                let _ = self.add(known, &url, source, origin.clone(), cx);
             }
         }
     }
@@ -131,7 +143,7 @@ impl Probes {
             .seen
             .iter()
             .zip(&self.clients)
-            .filter(|(seen, _)| !seen.is_foreign && !known.is_removed(seen))
+            .filter(|(seen, _)| !seen.is_unverified() && !known.is_removed(seen))
         {
             let node = seen.member.unwrap_or(0);
             let rank = match &seen.last {
@@ -260,13 +272,15 @@ impl EtcdEngine {
         let mut probes = Probes {
             dialer: dialer.clone().with_tunnel(attachment.tunnel),
             login: Arc::new(Login::new(config.user)),
+            cluster: Arc::default(),
             clients: Vec::new(),
             out: out.clone(),
         };
         let mut known = ClusterState::default();
         known.is_tunnelled = attachment.tunnel.is_some();
+        known.requires_tls = probes.dialer.requires_tls(&config.endpoints);
         for endpoint in &config.endpoints {
-            probes.add(&mut known, endpoint, None, &cx)?;
+            probes.add(&mut known, endpoint, AddressSource::User, None, &cx)?;
         }
         let pool = Arc::clone(&attachment.pool);
         *pool.writes.lock() = config.writes;

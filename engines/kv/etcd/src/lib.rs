@@ -8,6 +8,7 @@
 mod actions;
 mod attachment;
 mod engine;
+mod identity;
 mod keys;
 mod leases;
 mod measures;

@@ -44,7 +44,7 @@ pub(crate) struct MemberPool {
 /// Converts the error of a read, or of a write that certainly had no effect.
 pub(crate) fn read_error(fault: &RpcError) -> CommandError {
     match fault {
-        RpcError::Unreached(_) | RpcError::Lost(_) => CommandError::Unavailable(fault.message()),
+        RpcError::Unreached(_) | RpcError::Unverified(_) | RpcError::Lost(_) => CommandError::Unavailable(fault.message()),
         _ => CommandError::Refused(fault.message()),
     }
 }
@@ -75,6 +75,7 @@ impl MemberPool {
         for route in self.routes.load_full().iter() {
             match route.client.call(path, message.clone(), within).await {
                 Err(f @ (RpcError::Unreached(_) | RpcError::Lost(_))) => last = f,
+                Err(RpcError::Unverified(_)) => {}
                 answer => return answer,
             }
         }
@@ -91,6 +92,7 @@ impl MemberPool {
         for route in self.routes.load_full().iter() {
             match route.client.call(path, message.clone(), within).await {
                 Err(f @ RpcError::Unreached(_)) => last = f,
+                Err(RpcError::Unverified(_)) => {}
                 answer => return answer,
             }
         }

@@ -40,6 +40,8 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(5);
 const COUNT_DELAY_PER_KEY: Duration = Duration::from_micros(60);
 /// Each lease takes a request.
 const LIST_DELAY_PER_LEASE: Duration = Duration::from_millis(60);
+/// Each check of an address that is not verified opens a connection.
+const RECHECK_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) enum ProbeEvent {
@@ -74,7 +76,10 @@ async fn status(client: &Client) -> Result<Status, RpcError> {
         false = is_alive => return Err(RpcError::Lost("request timed out".to_owned())),
     };
     let mut status = match result {
-        Err(RpcError::Lost(_)) if begun.elapsed() >= STATUS_TIMEOUT => return Err(RpcError::Stalled),
+        // A server that merely runs may be any server.
+        Err(RpcError::Lost(_)) if begun.elapsed() >= STATUS_TIMEOUT && !client.is_unverified() => {
+            return Err(RpcError::Stalled);
+        }
         // The connection closes when a ping gets no response.
         Err(RpcError::Lost(why)) if why == "http2 error" => {
             return Err(RpcError::Lost("connection timed out or broke".to_owned()));
@@ -113,10 +118,10 @@ pub(crate) async fn member(
     loop {
         let begun = Instant::now();
         let result = status(&client).await.map(Box::new);
-        let delay = if matches!(result, Err(RpcError::Unreached(_))) {
-            backoff
-        } else {
-            Duration::ZERO
+        let delay = match result {
+            Err(RpcError::Unreached(_)) => backoff,
+            Err(RpcError::Unverified(_)) => backoff.max(RECHECK_DELAY),
+            _ => Duration::ZERO,
         };
         let (took, at) = (begun.elapsed(), clock.now().wall);
         if out

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::Stream;
 use http::uri::PathAndQuery;
 use prost::Message;
+use qd_kv_wire::unary;
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Code, Request, Status, Streaming, client::Grpc, metadata::AsciiMetadataValue, transport::Channel};
 use tonic_prost::ProstCodec;
@@ -12,15 +13,19 @@ use tonic_prost::ProstCodec;
 use crate::{
     dial::CONNECT_ERROR_PREFIX,
     engine::User,
+    identity::CheckedLink,
     proto::{AuthenticateRequest, AuthenticateResponse, EmptyRequest},
 };
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const UNVERIFIED_PREFIX: &str = "unverified address: ";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RpcError {
     /// There was no connection, so nothing was sent.
     Unreached(String),
+    /// The server is not known to belong to the cluster, so nothing was sent.
+    Unverified(String),
     /// The request was sent but got no response. Its outcome is unknown.
     Lost(String),
     /// The cluster rejected the request.
@@ -36,7 +41,7 @@ pub(crate) enum RpcError {
 impl RpcError {
     pub(crate) fn message(&self) -> String {
         match self {
-            Self::Unreached(why) | Self::Lost(why) | Self::Refused(why) => why.clone(),
+            Self::Unreached(why) | Self::Unverified(why) | Self::Lost(why) | Self::Refused(why) => why.clone(),
             Self::Compacted => "the revision has been compacted".to_owned(),
             Self::Stalled => "it runs, but its status request timed out".to_owned(),
             Self::TooLarge => "the response is larger than 64 MiB".to_owned(),
@@ -44,11 +49,23 @@ impl RpcError {
     }
 }
 
-fn fault(status: &Status) -> RpcError {
+/// Returns the status that [`fault`] converts to [`RpcError::Unverified`].
+pub(crate) fn unverified(reason: &str) -> Status {
+    Status::aborted(format!("{UNVERIFIED_PREFIX}{reason}"))
+}
+
+pub(crate) fn is_connect_error(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message().contains(CONNECT_ERROR_PREFIX)
+}
+
+pub(crate) fn fault(status: &Status) -> RpcError {
     let text = status.message();
+    if let (Code::Aborted, Some(reason)) = (status.code(), text.strip_prefix(UNVERIFIED_PREFIX)) {
+        return RpcError::Unverified(reason.to_owned());
+    }
     let detail = text.strip_prefix("etcdserver: ").unwrap_or(text);
     match status.code() {
-        Code::Unavailable if text.contains(CONNECT_ERROR_PREFIX) => {
+        _ if is_connect_error(status) => {
             let at = text
                 .find(CONNECT_ERROR_PREFIX)
                 .map_or(0, |at| at + CONNECT_ERROR_PREFIX.len());
@@ -92,6 +109,10 @@ impl Login {
         }
     }
 
+    pub(crate) fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
     pub(crate) fn rejection(&self) -> Option<&str> {
         self.rejection.get().map(String::as_str)
     }
@@ -100,7 +121,9 @@ impl Login {
 /// A client for one member. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Client {
+    /// A channel that reconnects without a check. With a `link`, it carries only health checks.
     channel: Channel,
+    link: Option<Arc<CheckedLink>>,
     login: Arc<Login>,
 }
 
@@ -109,25 +132,47 @@ pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
     pub(crate) fn new(channel: Channel, login: Arc<Login>) -> Self {
-        Self { channel, login }
+        Self {
+            channel,
+            link: None,
+            login,
+        }
     }
 
-    fn grpc(&self) -> Grpc<Channel> {
-        Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
+    /// Sends the login and all requests only over connections that have passed a check.
+    pub(crate) fn with_link(self, link: CheckedLink) -> Self {
+        Self {
+            link: Some(Arc::new(link)),
+            ..self
+        }
+    }
+
+    /// Returns whether the address was discovered, and has not shown yet that it belongs to the cluster.
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_unverified())
+    }
+
+    async fn grpc(&self) -> Result<Grpc<Channel>, Status> {
+        match &self.link {
+            Some(link) => ready(link.connect().await?).await,
+            None => ready(self.channel.clone()).await,
+        }
     }
 
     async fn once<A, B>(&self, path: &'static str, message: A, token: Option<AsciiMetadataValue>) -> Result<B, Status>
     where
-        A: Message + 'static,
+        A: Message + Clone + 'static,
         B: Message + Default + 'static,
     {
-        let mut grpc = self.grpc();
-        grpc.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
-        let mut request = Request::new(message);
-        if let Some(token) = token {
-            request.metadata_mut().insert("token", token);
+        let Some(link) = &self.link else {
+            return unary::send(self.grpc().await?, path, with_token(message, token)).await;
+        };
+        match unary::send(self.grpc().await?, path, with_token(message.clone(), token.clone())).await {
+            // The checked connection had closed, so nothing was sent.
+            Err(error) if is_connect_error(&error) => link.reset(),
+            result => return result,
         }
-        qd_kv_wire::unary::send(grpc, path, request).await
+        unary::send(self.grpc().await?, path, with_token(message, token)).await
     }
 
     /// Returns the token, authenticating first if there is none or it equals `refused`.
@@ -165,7 +210,11 @@ impl Client {
 
     /// Returns whether the process responds to gRPC's health check, which touches neither Raft nor the disk.
     pub(crate) async fn is_alive(&self, within: Duration) -> bool {
-        let check = self.once::<_, EmptyRequest>("/grpc.health.v1.Health/Check", EmptyRequest {}, None);
+        let checked = self.link.as_ref().and_then(|link| link.current());
+        let check = async {
+            let grpc = ready(checked.unwrap_or_else(|| self.channel.clone())).await?;
+            unary::send::<_, EmptyRequest>(grpc, "/grpc.health.v1.Health/Check", Request::new(EmptyRequest {})).await
+        };
         matches!(timeout(within, check).await, Ok(Ok(_)))
     }
 
@@ -236,12 +285,8 @@ impl Client {
             // etcd reports an expired token inside the stream, in some versions as "permission denied". So get a new one.
             let old = self.login.token.lock().await.clone();
             let token = self.token(old.as_ref()).await?;
-            let mut grpc = self.grpc();
-            grpc.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
-            let mut request = Request::new(messages);
-            if let Some(token) = token {
-                request.metadata_mut().insert("token", token);
-            }
+            let mut grpc = self.grpc().await?;
+            let mut request = with_token(messages, token);
             if path == crate::watch::WATCH {
                 // A member that loses its leader then ends the watch instead of stalling it.
                 request
@@ -257,6 +302,20 @@ impl Client {
             Err(_) => Err(RpcError::Lost("request timed out after 5 s".to_owned())),
         }
     }
+}
+
+pub(crate) async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
+    grpc.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
+    Ok(grpc)
+}
+
+fn with_token<T>(message: T, token: Option<AsciiMetadataValue>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token);
+    }
+    request
 }
 
 /// Returns the next message, or `None` at the end of the stream.

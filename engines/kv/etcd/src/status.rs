@@ -9,6 +9,7 @@ use qd_kv_view::{
 };
 
 use crate::{
+    identity::{MISMATCH, mismatch_message},
     measures::Measures,
     metrics::LatencySummary,
     probe::{ProbeEvent, SLOW_RESPONSE},
@@ -25,8 +26,8 @@ pub(crate) struct EndpointState {
     pub(crate) member: Option<NodeId>,
     /// The latest result, or `None` before the first.
     pub(crate) last: Option<Result<Status, RpcError>>,
-    /// Whether its latest response came from another cluster. It then gets no requests.
-    pub(crate) is_foreign: bool,
+    /// Whether the user named it, and its latest response came from another cluster.
+    is_foreign: bool,
     took: Duration,
     heard: Option<Timestamp>,
     measures: Measures,
@@ -52,6 +53,11 @@ impl EndpointState {
         self.last.as_ref()?.as_ref().err()
     }
 
+    /// Returns whether it may belong to another cluster. It then gets no requests, and its metrics are ignored.
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.is_foreign || matches!(self.error(), Some(RpcError::Unverified(_)))
+    }
+
     fn slowness(&self) -> Option<String> {
         let stalled = self
             .error()
@@ -75,7 +81,10 @@ impl EndpointState {
 pub(crate) struct ClusterState {
     pub(crate) seen: Vec<EndpointState>,
     pub(crate) members: Vec<Member>,
-    cluster: u64,
+    /// The ID of the cluster that responded first, or 0.
+    pub(crate) cluster: u64,
+    /// Whether an endpoint of the user has TLS, so that only `https` URLs of members are used.
+    pub(crate) requires_tls: bool,
     /// Whether a tunnel opens the connections.
     pub(crate) is_tunnelled: bool,
     peer_clusters: BTreeMap<NodeId, u64>,
@@ -103,16 +112,20 @@ impl ClusterState {
                     if let Some(seen) = self.seen.get_mut(probe) {
                         seen.is_foreign = is_foreign;
                         if seen.is_foreign {
-                            seen.last = Some(Err(RpcError::Refused(format!(
-                                "cluster ID mismatch: this pane shows cluster {:x}, and found {:x}; open a new pane for it",
-                                self.cluster, header.cluster_id
-                            ))));
+                            let message = mismatch_message(self.cluster, header.cluster_id);
+                            seen.last = Some(Err(RpcError::Refused(message)));
                             return;
                         }
                     }
                     self.revision(unsigned(header.revision), at);
                 }
                 if let Some(seen) = self.seen.get_mut(probe) {
+                    match &result {
+                        Err(RpcError::Unverified(reason)) => seen.is_foreign = reason.starts_with(MISMATCH),
+                        // The other cluster's rejection of the login must not replace the mismatch.
+                        Err(RpcError::Refused(_)) if seen.is_foreign => return,
+                        _ => {}
+                    }
                     if let Ok(status) = &result {
                         seen.member = status.header.as_ref().map(|h| h.member_id);
                         (seen.took, seen.heard) = (took, Some(at));
@@ -183,6 +196,17 @@ impl ClusterState {
         self.of(member.id).or_else(|| self.seen.iter().find(is_advertised))
     }
 
+    /// Returns the URL at which to poll a member that has no endpoint yet.
+    pub(crate) fn client_url<'a>(&self, member: &'a Member) -> Option<&'a String> {
+        let is_allowed = |url: &&String| !self.requires_tls || url.starts_with("https://");
+        member.client_urls.iter().find(is_allowed)
+    }
+
+    /// Returns whether a member advertises only URLs that would drop TLS.
+    fn lacks_tls(&self, member: &Member) -> bool {
+        !member.client_urls.is_empty() && self.client_url(member).is_none()
+    }
+
     /// Returns whether an endpoint's member has left the cluster.
     pub(crate) fn is_removed(&self, seen: &EndpointState) -> bool {
         let is_unlisted = |id| !self.members.is_empty() && self.members.iter().all(|member| member.id != id);
@@ -196,8 +220,10 @@ impl ClusterState {
         let is_connected = lists.map(|peers| peers.contains(&member.id)).max();
         let error = seen.and_then(EndpointState::error);
         let is_closed = matches!(error, Some(RpcError::Unreached(why)) if why == "connection refused");
+        let is_unverified = seen.map_or_else(|| self.lacks_tls(member), |_| matches!(error, Some(RpcError::Unverified(_))));
         match is_connected {
             _ if is_closed && seen.is_some_and(|s| s.heard.is_some()) => Silence::Down,
+            Some(true) | None if is_unverified => Silence::Unverified,
             Some(true) if seen.is_none() => Silence::NotPolled,
             Some(true) => Silence::SeenByPeers,
             Some(false) if !matches!(error, Some(RpcError::Refused(_))) => Silence::Down,
@@ -215,7 +241,8 @@ impl ClusterState {
             node.silence = member.map_or(Silence::Unknown, |member| self.silence(member));
             node.peer_cluster = self.peer_clusters.get(&id).copied();
             node.peer_urls = member.map(|member| member.peer_urls.clone()).unwrap_or_default();
-            if let Some(seen) = member.and_then(|member| self.endpoint(member)) {
+            let seen = member.and_then(|member| self.endpoint(member));
+            if let Some(seen) = seen.filter(|seen| !seen.is_unverified()) {
                 let reported = seen.status().map(|s| unsigned(s.db_quota)).filter(|quota| *quota > 0);
                 (node.quota, node.slowness) = (seen.measures.quota.or(reported), seen.slowness());
                 node.old_revisions = seen.measures.old_revisions;
@@ -276,6 +303,7 @@ impl ClusterState {
             .seen
             .iter()
             .filter_map(|s| Some(unsigned(s.status()?.header.as_ref()?.revision)));
+        let verified = self.seen.iter().filter(|seen| seen.member.is_some() && !seen.is_unverified());
         let region = Region {
             id: 1,
             epoch: Epoch::default(),
@@ -311,7 +339,7 @@ impl ClusterState {
             .flatten()
             .collect(),
             newest: revisions.chain(self.newest.map(|(r, _)| r)).max(),
-            oldest: self.seen.iter().filter_map(|s| s.measures.process.compacted).max(),
+            oldest: verified.filter_map(|seen| seen.measures.process.compacted).max(),
             cannot: cannot(),
             nodes,
             ..ClusterStatus::default()
@@ -324,9 +352,14 @@ impl ClusterState {
             // A member that was added but never started has no name.
             _ if member.name.is_empty() => NodeState::Starting,
             Some(Some(Ok(_) | Err(RpcError::Stalled))) => NodeState::Up,
+            None | Some(Some(Err(RpcError::Unverified(_)))) if self.silence(member) == Silence::Down => {
+                NodeState::Lost("its peers have lost it".to_owned())
+            }
             Some(Some(Err(f))) => NodeState::Lost(f.message()),
             Some(None) => NodeState::Starting,
-            None if self.silence(member) == Silence::Down => NodeState::Lost("its peers have lost it".to_owned()),
+            None if self.lacks_tls(member) => {
+                NodeState::Lost("it advertises no https URL, and this connection uses TLS".to_owned())
+            }
             None => NodeState::Lost("it is not polled from here".to_owned()),
         };
         let address = seen.map(|s| s.address.clone());
@@ -489,6 +522,23 @@ mod tests {
             state.seen[0].measures.peers = peers;
             assert_eq!(state.silence(&member), silence);
         }
+    }
+
+    #[test]
+    fn a_member_without_an_https_url_is_not_polled_after_tls() {
+        let member = |urls: &[&str]| Member {
+            name: "m".to_owned(),
+            client_urls: urls.iter().map(|url| (*url).to_owned()).collect(),
+            ..Member::default()
+        };
+        let state = ClusterState {
+            requires_tls: true,
+            ..ClusterState::default()
+        };
+        let (both, plain) = (member(&["http://b:1", "https://b:2"]), member(&["http://b:1"]));
+        assert_eq!(state.client_url(&both).unwrap(), "https://b:2");
+        assert_eq!((state.client_url(&plain), state.silence(&plain)), (None, Silence::Unverified));
+        assert!(state.node(&plain).state.detail().unwrap().contains("no https URL"));
     }
 
     #[test]

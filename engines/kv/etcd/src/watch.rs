@@ -44,6 +44,7 @@ pub(crate) async fn open(
         let messages = stream::iter([ask]).chain(stream::pending());
         match route.client.stream(WATCH, messages).await {
             Err(f @ (RpcError::Unreached(_) | RpcError::Lost(_))) => last = f,
+            Err(RpcError::Unverified(_)) => {}
             answer => return answer,
         }
     }

@@ -13,6 +13,8 @@
 mod etcd;
 
 use std::{
+    io::Write,
+    net::TcpStream,
     process::Command as Program,
     sync::Arc,
     time::{Duration, Instant},
@@ -398,4 +400,33 @@ async fn with_tls_and_users() {
     user.until(&etcd, "it is up for a user", |p| is_up(p, 1)).await;
     user.put("a", "b", Expect::Absent).await.unwrap();
     assert_eq!(user.get("a").await.map(|e| e.value), Some(b"b".to_vec()));
+}
+
+/// Returns how many calls of a gRPC method a server has received.
+fn calls(url: &str, method: &str) -> Option<u64> {
+    let mut stream = TcpStream::connect(url.strip_prefix("http://")?).ok()?;
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
+    let page = std::io::read_to_string(stream).ok()?;
+    let series = format!("grpc_server_started_total{{grpc_method=\"{method}\"");
+    let line = page.lines().find(|line| line.starts_with(&series))?;
+    line.rsplit(' ').next()?.parse().ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_takes_over_the_address_of_a_member_gets_no_request() {
+    if !is_there() {
+        return;
+    }
+    let mut etcd = Etcd::start(3, None);
+    let kv = Attached::to(&etcd, Config::default());
+    kv.until(&etcd, "all are up", |status| is_up(status, 3)).await;
+    etcd.kill(2);
+    let _stranger = etcd.start_stranger(2);
+    // Each check is one watch. A second one shows that the first was rejected.
+    let url = etcd.url(2);
+    let is_rechecked = |_: &ClusterStatus| calls(&url, "Watch") >= Some(2);
+    let status = kv.until(&etcd, "two checks", is_rechecked).await;
+    assert_eq!(calls(&url, "Status"), Some(0));
+    assert_eq!(Vec::from_iter(status.nodes.iter().map(|node| node.name.as_str())), ["n1", "n2", "n3"]);
+    assert!(!status.nodes[2].state.votes());
 }

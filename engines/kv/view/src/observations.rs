@@ -46,6 +46,8 @@ pub enum Silence {
     SeenByPeers,
     /// Its peers are connected to it, and this client does not try.
     NotPolled,
+    /// Its advertised address is not used, because it lacks TLS or has not shown that it belongs to the cluster.
+    Unverified,
 }
 
 /// An engine's observations of one node.

@@ -155,7 +155,13 @@ impl Rules<'_> {
         if self.seen.quorum == QuorumCheck::NeedsLogin {
             return self.unconfirmed();
         }
-        let Some(error) = self.status.nodes.iter().find_map(|node| node.state.detail()) else {
+        let errors = self.status.nodes.iter().filter_map(|node| Some((node, node.state.detail()?)));
+        // With endpoints of two clusters, a rejected password may be the other cluster's doing.
+        let rank = |(node, error): &(&Node, &str)| {
+            let is_unverified = self.seen.silence(node) == Some(Silence::Unverified);
+            (!error.starts_with("cluster ID mismatch"), is_unverified)
+        };
+        let Some((_, error)) = errors.min_by_key(rank) else {
             let repair = "check that the cluster is bootstrapped, and that the address is that of a voting member";
             return self
                 .seen
@@ -436,6 +442,11 @@ impl Rules<'_> {
                 Warn,
                 format!("{name} does not respond ({error}), while its peers are still connected"),
                 repair,
+            ),
+            Some(Silence::Unverified) => (
+                Warn,
+                format!("the state of {name} is unknown ({error})"),
+                "add its client URL to --etcd or the pane's `etcd`, or correct its --advertise-client-urls".to_owned(),
             ),
             _ => (Warn, format!("the state of {name} is unknown ({error})"), repair),
         };

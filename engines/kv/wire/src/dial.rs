@@ -109,6 +109,15 @@ impl Address {
             port: uri.port_u16().unwrap_or(2379),
         })
     }
+
+    /// Returns the same host and port with the scheme `https`.
+    #[must_use]
+    pub fn with_tls(self) -> Self {
+        Self {
+            secure: Some(true),
+            ..self
+        }
+    }
 }
 
 impl std::fmt::Display for Address {
@@ -188,6 +197,17 @@ impl Dialer {
         *self.config.files() != Tls::default()
     }
 
+    /// Returns whether the connections to an address use TLS. Those of a [`Tunnel`] always do.
+    pub fn uses_tls(&self, address: &Address) -> bool {
+        self.tunnel.is_some() || address.secure.unwrap_or_else(|| self.is_secure())
+    }
+
+    /// Returns whether any of the user's endpoints uses TLS. Every address that they list must then use it too.
+    pub fn requires_tls(&self, endpoints: &[String]) -> bool {
+        let mut addresses = endpoints.iter().filter_map(|endpoint| Address::parse(endpoint).ok());
+        addresses.any(|address| self.uses_tls(&address))
+    }
+
     /// Parses an address and calls [`Dialer::channel`].
     pub fn channel_to(&self, address: &str) -> Result<Channel, SetupError> {
         self.channel(&Address::parse(address)?)
@@ -195,6 +215,15 @@ impl Dialer {
 
     /// Returns a channel that connects on first use. Fails if the address does not form a valid URL.
     pub fn channel(&self, address: &Address) -> Result<Channel, SetupError> {
+        self.lazy_channel(address, None)
+    }
+
+    /// Like [`Dialer::channel`], but all requests reach the same server: a second attempt to connect fails.
+    pub fn single_connection(&self, address: &Address) -> Result<Channel, SetupError> {
+        self.lazy_channel(address, Some(1))
+    }
+
+    fn lazy_channel(&self, address: &Address, attempts_left: Option<u32>) -> Result<Channel, SetupError> {
         // The connector handles TLS, so the channel always uses `http`.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| SetupError::Endpoint(address.to_string()))?
@@ -204,6 +233,7 @@ impl Dialer {
         Ok(endpoint.connect_with_connector_lazy(Connector {
             dialer: self.clone(),
             address: address.clone(),
+            attempts_left,
         }))
     }
 
@@ -222,7 +252,7 @@ impl Dialer {
         }
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         let _ = stream.set_nodelay(true);
-        if !address.secure.unwrap_or_else(|| self.is_secure()) {
+        if !self.uses_tls(address) {
             return Ok(TokioIo::new(Box::new(stream)));
         }
         let name = self.config.files().name.as_ref().unwrap_or(&address.host).clone();
@@ -312,6 +342,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 struct Connector {
     dialer: Dialer,
     address: Address,
+    /// `None` is unlimited.
+    attempts_left: Option<u32>,
 }
 
 impl Service<Uri> for Connector {
@@ -324,6 +356,14 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
+        match &mut self.attempts_left {
+            Some(0) => {
+                let message = format!("{CONNECT_ERROR_PREFIX}{}: connection closed", self.address);
+                return Box::pin(std::future::ready(Err(io::Error::other(message))));
+            }
+            Some(attempts) => *attempts -= 1,
+            None => {}
+        }
         let (dialer, address) = (self.dialer.clone(), self.address.clone());
         Box::pin(async move { dialer.open(&address, b"h2").await })
     }

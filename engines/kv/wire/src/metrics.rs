@@ -25,6 +25,7 @@ pub struct Sample {
     values: BTreeMap<&'static str, f64>,
     buckets: BTreeMap<&'static str, Buckets>,
     active_peers: Vec<u64>,
+    member_id: Option<u64>,
 }
 
 /// Metrics derived from two samples.
@@ -62,6 +63,7 @@ const STARTED: &str = "process_start_time_seconds";
 const QUOTA: &str = "etcd_server_quota_backend_bytes";
 const LEADERS: &str = "etcd_server_leader_changes_seen_total";
 const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
+const MEMBER_ID: &str = "etcd_server_id{server_id=\"";
 const SYNC: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
 const COMMIT: &str = "etcd_disk_backend_commit_duration_seconds_bucket";
 
@@ -72,6 +74,7 @@ fn parse(text: &str, at: Instant) -> Sample {
         values: BTreeMap::new(),
         buckets: BTreeMap::new(),
         active_peers: Vec::new(),
+        member_id: None,
     };
     for line in text.lines().filter(|line| matches!(line.as_bytes(), [b'e' | b'p', ..])) {
         let Some((name, value)) = line.rsplit_once(' ') else {
@@ -94,6 +97,8 @@ fn parse(text: &str, at: Instant) -> Sample {
             sample
                 .active_peers
                 .extend(id.and_then(|id| u64::from_str_radix(id, 16).ok()));
+        } else if let Some((id, _)) = name.strip_prefix(MEMBER_ID).and_then(|rest| rest.split_once('"')) {
+            sample.member_id = u64::from_str_radix(id, 16).ok();
         }
     }
     sample
@@ -176,6 +181,11 @@ impl Sample {
     /// Returns how often an etcd member has learned of a new leader, including the first.
     pub fn leaders_seen(&self) -> Option<u64> {
         self.whole(LEADERS)
+    }
+
+    /// Returns an etcd member's own ID.
+    pub fn member_id(&self) -> Option<u64> {
+        self.member_id
     }
 
     /// Returns the IDs of the members that an etcd member is connected to.
