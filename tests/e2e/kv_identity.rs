@@ -261,3 +261,15 @@ fn a_client_refuses_addresses_of_two_clusters() {
         });
     }
 }
+
+#[test]
+fn a_client_does_not_follow_an_advertised_address_into_another_cluster() {
+    let house = House::new();
+    let (_other, other) = serve(&house, "--data other --nodes 1");
+    let (_named, named) = serve(&house, &format!("--data named --nodes 1 --public {other}"));
+    let other = Kv(&house, format!("--pd {other}"));
+    other.retry("put key own");
+    let error = Kv(&house, format!("--pd {named}")).fails("put key stray");
+    assert!(error.contains("mismatch"), "{error}");
+    assert_eq!(other.ok("get key"), "own");
+}

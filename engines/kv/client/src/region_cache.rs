@@ -1,18 +1,19 @@
 //! Request routing, with a cache of regions, leaders and connections.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, hash_map::Entry};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use qd_core::retry::{Backoff, Retry, RetryPolicy};
 use qd_kv_model::{Space, Ts, contains};
-use qd_kv_wire::{Call, Regional, call, dial::Dialer, fault, kv, meta, pd};
+use qd_kv_wire::dial::{Address, Dialer};
+use qd_kv_wire::{Call, Regional, call, fault, kv, meta, pd};
 use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::ClientError;
-use crate::discovery::find;
+use crate::discovery::{advertised, find, identify};
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Total time allowed for retries.
@@ -54,7 +55,8 @@ struct RegionCache {
     txn: RegionMap,
     raw: RegionMap,
     channels: HashMap<String, Channel>,
-    stores: HashMap<u64, String>,
+    /// The channels of the stores whose addresses are looked up and checked.
+    stores: HashMap<u64, Channel>,
 }
 
 impl RegionCache {
@@ -118,7 +120,12 @@ impl Client {
     /// Connects to a cluster through its PD endpoints, and stays with that cluster.
     /// Fails if no endpoint is reachable, or if they belong to different clusters.
     pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
-        let pd = find(endpoints, &dialer, None).await?;
+        Self::connect_to_cluster(endpoints, dialer, None).await
+    }
+
+    /// Like [`Client::connect`]. With a cluster ID, it skips the endpoints of other clusters.
+    pub async fn connect_to_cluster(endpoints: &[String], dialer: Dialer, cluster: Option<u64>) -> Result<Self, ClientError> {
+        let pd = find(endpoints, &dialer, cluster).await?;
         Ok(Self(
             Arc::new(Inner {
                 endpoints: endpoints.to_vec(),
@@ -160,6 +167,11 @@ impl Client {
     /// Returns the cluster ID.
     pub fn cluster(&self) -> u64 {
         self.0.pd.lock().1
+    }
+
+    /// Parses an address that the cluster lists. It uses TLS, whatever its scheme, if one of the endpoints does.
+    pub fn advertised_address(&self, text: &str) -> Result<Address, ClientError> {
+        Ok(advertised(text, &self.0.endpoints, &self.0.dialer)?)
     }
 
     /// Sends a request to the PD leader. `make` builds it from the header.
@@ -250,30 +262,38 @@ impl Client {
             .collect())
     }
 
-    async fn channel(&self, store: u64) -> Result<Channel, ClientError> {
-        let known = self.0.cache.lock().stores.get(&store).cloned();
-        let address = match known {
-            Some(a) => a,
-            None => {
-                let ask = |header| pd::GetStoreRequest {
-                    header,
-                    store_id: store,
-                };
-                let found = self.call_pd(ask).await?.store;
-                let address = found
-                    .map(|s| s.address)
-                    .ok_or_else(|| ClientError::Refused(format!("store {store} not found")))?;
-                self.0.cache.lock().stores.insert(store, address.clone());
-                address
-            }
-        };
-        let mut cache = self.0.cache.lock();
-        if let Some(c) = cache.channels.get(&address) {
-            return Ok(c.clone());
+    /// Returns a channel to a store. The inner error is that of an attempt that may be repeated.
+    async fn channel(&self, id: u64) -> Result<Result<Channel, tonic::Status>, ClientError> {
+        let known = self.0.cache.lock().stores.get(&id).cloned();
+        if let Some(channel) = known {
+            return Ok(Ok(channel));
         }
-        let channel = self.0.dialer.channel_to(&address)?;
-        cache.channels.insert(address, channel.clone());
-        Ok(channel)
+        let request = |header| pd::GetStoreRequest { header, store_id: id };
+        let store = self.call_pd(request).await?.store;
+        let store = store.ok_or_else(|| ClientError::Refused(format!("store {id} not found")))?;
+        let channel = match self.0.cache.lock().channels.entry(store.address.clone()) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(slot) => slot.insert(self.0.dialer.channel(&self.advertised_address(&store.address)?)?).clone(),
+        };
+        // A node of `qd kv serve` has one address for everything, PD included. All such clusters number their stores
+        // and regions alike, so another one would accept the requests.
+        if store.address == store.status_address {
+            let found = match identify(&channel, CALL_TIMEOUT).await {
+                Ok(found) => found,
+                Err(status) if is_transient(&status) => return Ok(Err(status)),
+                Err(status) => return Err(status.into()),
+            };
+            if found != self.cluster() {
+                return Err(ClientError::Refused(format!(
+                    "cluster ID mismatch: node {id} of cluster {} advertises {}, which belongs to cluster {found}; \
+                     run this where that address leads to the node",
+                    self.cluster(),
+                    store.address
+                )));
+            }
+        }
+        self.0.cache.lock().stores.insert(id, channel.clone());
+        Ok(Ok(channel))
     }
 
     /// Returns the region of a key, from the cache or from PD.
@@ -294,7 +314,13 @@ impl Client {
             };
             let found = self.call_pd(ask).await?;
             if let (Some(region), Some(leader)) = (found.region, found.leader.filter(|l| l.id != 0)) {
-                let channel = self.channel(leader.store_id).await?;
+                let channel = match self.channel(leader.store_id).await? {
+                    Ok(channel) => channel,
+                    Err(status) => {
+                        wait(&mut backoff, status.message()).await?;
+                        continue;
+                    }
+                };
                 let place = RegionLocation {
                     region,
                     leader,
@@ -349,7 +375,7 @@ impl Client {
                     stale_read: self.1 == ReadFrom::Stale,
                     ..c
                 });
-                if let Ok(channel) = self.channel(peer.store_id).await
+                if let Ok(Ok(channel)) = self.channel(peer.store_id).await
                     && let Ok(mut reply) = call(&channel, make(context), CALL_TIMEOUT).await
                     && reply.take_region_error().is_none()
                 {

@@ -114,7 +114,9 @@ impl Probe {
     }
 
     async fn connect(&mut self) -> Result<Client, String> {
-        let client = within(Client::connect(&self.endpoints, self.dialer.clone())).await?;
+        // PD's other members are known only after a first connection, and count only with that cluster's ID.
+        let expected = self.cluster.filter(|_| self.endpoints.len() > self.configured);
+        let client = within(Client::connect_to_cluster(&self.endpoints, self.dialer.clone(), expected)).await?;
         let (shown, found) = (*self.cluster.get_or_insert(client.cluster()), client.cluster());
         if shown != found {
             return Err(format!(
@@ -131,7 +133,9 @@ impl Probe {
             .ok()?
             .members;
         let urls = members.into_iter().flat_map(|member| member.client_urls);
-        let mut urls = Vec::from_iter(urls.filter(|url| Address::parse(url).is_ok()));
+        let requires_tls = self.dialer.requires_tls(&self.endpoints[..self.configured]);
+        let is_usable = |url: &String| Address::parse(url).is_ok_and(|address| self.dialer.uses_tls(&address) == requires_tls);
+        let mut urls = Vec::from_iter(urls.filter(is_usable));
         urls.sort();
         if urls.len() < 2 || urls == self.endpoints[self.configured..] {
             return None;
@@ -192,7 +196,7 @@ impl Probe {
     async fn read_details(&mut self, client: &Client, stores: &[meta::Store]) {
         let dialer = &self.dialer;
         let results = join_all(stores.iter().map(|store| async move {
-            let sample = async { metrics::read(dialer, &Address::parse(&store.status_address).ok()?).await };
+            let sample = async { metrics::read(dialer, &client.advertised_address(&store.status_address).ok()?).await };
             tokio::join!(
                 sample,
                 within(client.call_pd(|header| GetStoreRequest {
