@@ -186,6 +186,33 @@ def check_replication():
     assert old.cli("set", "a", 1) == "OK"
 
 
+def check_stranger() -> None:
+    primary, stranger = Server(), Server("maxmemory 1")
+    Server(f"replicaof 127.0.0.1 {primary.port}", f"replica-announce-port {stranger.port}")
+    primary.wait("state=online", "info")
+    status = expect(primary, "yes", "unknown", f"{stranger.address} is unknown")
+    assert [(node["state"], node["keys"]) for node in status["members"]] == [("up", 0), ("unknown", None)], status
+    assert "is not used" in redis(primary, "config", "set", "maxmemory", 0, "--node", stranger.address, "-y", status=1).stderr
+    primary.cli("acl", "setuser", "app", "on", f">{PASSWORD}", "+@all")
+    expect(f"redis://app:{PASSWORD}@{primary.address}", "yes", "unknown", "shares no ID")
+    for server, password in (primary, PASSWORD), (stranger, "other"):
+        server.cli("config", "set", "requirepass", password)
+    expect(primary, "yes", "unknown", "requires a login", REDISCLI_AUTH=PASSWORD, QD_SENTINEL_AUTH="sentinel")
+    assert stranger.cli("-a", "other", "acl", "log") == "", "the stranger got a login"
+    expect(primary, "yes", "unknown", "other nodes accept", ["--send-login-to", stranger.address], REDISCLI_AUTH=PASSWORD)
+
+
+def check_replica_with_password() -> None:
+    primary = Server(f"requirepass {PASSWORD}")
+    replica = Server(f"requirepass {PASSWORD}", f"masterauth {PASSWORD}", f"replicaof 127.0.0.1 {primary.port}")
+    primary.wait("state=online", "-a", PASSWORD, "info")
+    replica.wait("master_link_status:up", "-a", PASSWORD, "info")
+    for named, flags, states in [(primary, [], ["up", "unknown"]), (primary, ["--send-login-to", replica.address], ["up", "up"]),
+                                 (primary, ["--node", replica.address], ["up", "up"]), (f"localhost:{replica.port}", [], ["up", "up"])]:
+        status = expect(named, "yes", flags=flags, REDISCLI_AUTH=PASSWORD)
+        assert [node["state"] for node in status["members"]] == states, status
+
+
 def check_sentinel():
     primary = Server()
     replica = primary.replica()

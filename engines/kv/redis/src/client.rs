@@ -16,6 +16,7 @@ use crate::{
     Address, Config, Mode, Role, Status,
     connection::Connection,
     error::{Error, Result},
+    identity::{Deployment, Logins, mismatch},
     sample::Sample,
 };
 
@@ -38,6 +39,7 @@ pub struct Client {
     links: Mutex<BTreeMap<Address, Arc<Mutex<Link>>>>,
     /// Further addresses of a node, with the one in use and the `run_id` that proved them equal.
     aliases: Mutex<BTreeMap<Address, (Address, String)>>,
+    pub(crate) deployment: Mutex<Deployment>,
     status: Mutex<Arc<Status>>,
     allows_writes: AtomicBool,
     has_used_root: AtomicBool,
@@ -52,6 +54,7 @@ impl Client {
             config,
             links: Mutex::default(),
             aliases: Mutex::default(),
+            deployment: Mutex::default(),
             allows_writes: AtomicBool::new(false),
             has_used_root: AtomicBool::new(false),
         }
@@ -82,8 +85,21 @@ impl Client {
         self.has_used_root.load(Ordering::SeqCst)
     }
 
+    /// Fails if the last poll could not confirm that the server at an address belongs to the deployment.
+    pub(crate) fn check_is_verified(&self, node: &Address) -> Result<()> {
+        match self.status().node(node).and_then(crate::Node::error) {
+            Some(Error::Unverified(reason)) => Err(Error::Unverified(format!("{node} is not used: {reason}"))),
+            _ => Ok(()),
+        }
+    }
+
     /// Runs requests on a node's connection. They are never repeated.
     pub(crate) fn with<T>(&self, node: &Address, run: impl FnOnce(&mut Connection) -> Result<T>) -> Result<T> {
+        self.check_is_verified(node)?;
+        self.with_unverified(node, run)
+    }
+
+    fn with_unverified<T>(&self, node: &Address, run: impl FnOnce(&mut Connection) -> Result<T>) -> Result<T> {
         let link = Arc::clone(self.links.lock().entry(node.clone()).or_default());
         let mut link = link.lock();
         let mut connection = self.take_connection(node, &mut link)?;
@@ -100,7 +116,7 @@ impl Client {
         {
             return Err(error.clone());
         }
-        let opened = Connection::open(node, &self.config);
+        let opened = self.open(node);
         match &opened {
             Ok(connection) if connection.transport.worker.is_some() => self.has_used_root.store(true, Ordering::SeqCst),
             Err(error) if error.is_login() => link.rejected_login = Some((Instant::now(), error.clone())),
@@ -109,22 +125,39 @@ impl Client {
         opened
     }
 
-    /// Runs requests on several nodes at once, so that those that hang cost one timeout in all.
-    pub(crate) fn with_each<T: Send>(
-        &self,
-        nodes: &[Address],
-        run: &(dyn Fn(&mut Connection, &Address) -> Result<T> + Sync),
-    ) -> Vec<Result<T>> {
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(nodes.iter().map(|node| {
-                let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-                thread.spawn_scoped(scope, move || self.with(node, |connection| run(connection, node)))
-            }));
-            Vec::from_iter(
-                threads
-                    .into_iter()
-                    .map(|thread| thread?.join().unwrap_or(Err(Error::Protocol))),
-            )
+    /// Connects to a node, and sends the logins that its address may receive.
+    pub(crate) fn open(&self, node: &Address) -> Result<Connection> {
+        let mut connection = Connection::open(node, &self.config)?;
+        let mut allowed = self.deployment.lock().logins(node, &self.config);
+        if allowed == Logins::default() {
+            if connection.needs_login {
+                return Err(Error::LoginWithheld);
+            }
+            // Without a user there is nothing to send. With one, the default user reads the identity first.
+            if self.config.login.user.is_some() {
+                let info = connection.query("INFO").map_err(|error| match error {
+                    Error::Unavailable(_) => Error::LoginWithheld,
+                    error => error,
+                })?;
+                let sample = Sample::from_info(&info.text(), node);
+                if !self.deployment.lock().contains(node, &sample, &BTreeMap::new()) {
+                    return Err(mismatch());
+                }
+            }
+            allowed.data = true;
+        }
+        connection.authenticate(&self.config, allowed)?;
+        Ok(connection)
+    }
+
+    fn read_sample(&self, node: &Address) -> Result<Sample> {
+        self.with_unverified(node, |connection| {
+            let mut sample = Sample::read(connection, node, self.config.master.as_deref())?;
+            // Its primary may list the seed under another address, which gets no login and would seem another node.
+            if *node == self.config.address && sample.has_logged_in && sample.is_linked() && !sample.is_cluster() {
+                sample.read_listed_address(connection, node);
+            }
+            Ok(sample)
         })
     }
 
@@ -163,8 +196,10 @@ impl Client {
     }
 
     fn discover(&self, hops: usize, known: &[crate::Node]) -> Arc<Status> {
-        let (seed, master) = (&self.config.address, self.config.master.as_deref());
+        let seed = &self.config.address;
         let mut samples = BTreeMap::<Address, Sample>::new();
+        // Their peers are not followed. A node of a later hop may still identify them.
+        let mut unverified = Vec::<(Address, Sample)>::new();
         let mut aliases = self.aliases.lock();
         let others = known
             .iter()
@@ -172,15 +207,19 @@ impl Client {
             .filter(|address| *address != seed);
         let mut pending = Vec::from_iter([seed].into_iter().chain(others).cloned());
         for _ in 0..hops {
-            pending.truncate(MAX_NODES - samples.len());
-            let results = self.with_each(&pending, &|connection, node| Sample::read(connection, node, master));
-            for (address, result) in pending.into_iter().zip(results) {
-                add_sample(
-                    address,
-                    result.unwrap_or_else(Sample::failed),
-                    &mut samples,
-                    &mut aliases,
-                );
+            if pending.is_empty() {
+                break;
+            }
+            pending.truncate(MAX_NODES - samples.len() - unverified.len());
+            let results = for_each(&pending, &|node| self.read_sample(node));
+            let results = results.into_iter().map(|result| result.unwrap_or_else(Sample::failed));
+            unverified.extend(pending.into_iter().zip(results));
+            let mut deployment = self.deployment.lock();
+            while let Some(index) = unverified.iter().position(|(address, sample)| {
+                address == seed || !sample.is_readable() || deployment.contains(address, sample, &samples)
+            }) {
+                let (address, sample) = unverified.remove(index);
+                add_sample(address, sample, &mut samples, &mut aliases);
             }
             drop_other_masters(seed, &mut samples, known);
             let mut named = BTreeSet::new();
@@ -190,9 +229,14 @@ impl Client {
                 }
                 named.insert(peer.clone());
             }
-            pending = named.into_iter().filter(|peer| !samples.contains_key(peer)).collect();
+            deployment.update(&samples);
+            let is_read = |peer: &Address| samples.contains_key(peer) || unverified.iter().any(|(address, _)| address == peer);
+            pending = named.into_iter().filter(|peer| !is_read(peer)).collect();
         }
+        samples.extend(unverified.into_iter().map(|(address, _)| (address, Sample::failed(mismatch()))));
+        self.deployment.lock().qualify_errors(&mut samples, &self.config);
         drop_departed(seed, &mut samples, known);
+        self.deployment.lock().retain(&samples);
         self.links.lock().retain(|address, _| samples.contains_key(address));
         aliases.retain(|_, (address, _)| samples.contains_key(address));
         let mut status = Status::new(seed, samples, known);
@@ -200,6 +244,21 @@ impl Client {
         *self.status.lock() = Arc::new(status);
         self.status()
     }
+}
+
+/// Runs requests on several nodes at once, so that those that hang cost one timeout in all.
+pub(crate) fn for_each<T: Send>(nodes: &[Address], run: &(dyn Fn(&Address) -> Result<T> + Sync)) -> Vec<Result<T>> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(nodes.iter().map(|node| {
+            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+            thread.spawn_scoped(scope, move || run(node))
+        }));
+        Vec::from_iter(
+            threads
+                .into_iter()
+                .map(|thread| thread?.join().unwrap_or(Err(Error::Protocol))),
+        )
+    })
 }
 
 /// Adds a sample, unless its node is already known under another address.
@@ -218,7 +277,8 @@ fn add_sample(
         }
     }
     let myself = sample.members.iter_mut().find(|member| member.has_flag("myself"));
-    if let Some(announced) = myself.and_then(|member| member.address.replace(address.clone())) {
+    let announced = myself.and_then(|member| member.address.replace(address.clone()));
+    if let Some(announced) = announced.or_else(|| sample.listed_address.clone()) {
         aliases.insert(announced, (address.clone(), run_id));
     }
     samples.insert(address, sample);

@@ -119,8 +119,10 @@ pub struct Config {
     pub address: Address,
     /// The database that the user named, or 0.
     pub db: u32,
-    /// The login for all nodes.
+    /// The login for the named node, and for those to which the deployment sends its clients.
     pub login: Login,
+    /// Further addresses that get the logins if they are discovered.
+    pub send_login_to: Vec<Address>,
     /// The login for a Sentinel that rejects `login`.
     pub sentinel_login: Login,
     /// The only one of a Sentinel's masters to show.
@@ -142,6 +144,7 @@ impl Config {
             address,
             db: 0,
             login: Login::default(),
+            send_login_to: Vec::new(),
             sentinel_login: Login::default(),
             master: None,
             tls: None,

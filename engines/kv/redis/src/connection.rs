@@ -7,6 +7,7 @@ use redis::{Cmd, Parser, Value};
 use crate::{
     Address, Config, Login,
     error::{Error, Result},
+    identity::{Logins, mismatch},
     response::{Fields, Response},
     transport::Transport,
 };
@@ -58,6 +59,10 @@ pub(crate) struct Connection {
     pub(crate) transport: Transport,
     parser: Parser,
     db: u32,
+    /// Whether the server rejected the first `PING` for lack of a login.
+    pub(crate) needs_login: bool,
+    /// Whether the server has accepted the login for nodes with data.
+    pub(crate) has_logged_in: bool,
     /// The failure after which responses may no longer match their requests.
     pub(crate) failure: Option<Error>,
     /// The errors of unavailable commands. Repeating those would fill the server's ACL log.
@@ -65,6 +70,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Connects without logging in. Fails unless the port responds as Redis does.
     pub(crate) fn open(address: &Address, config: &Config) -> Result<Self> {
         let mut transport = Transport::connect(address)?;
         if let (Some(tls), Address::Tcp(host, _)) = (&config.tls, address) {
@@ -74,11 +80,12 @@ impl Connection {
             transport,
             parser: Parser::new(),
             db: 0,
+            needs_login: false,
+            has_logged_in: false,
             failure: None,
             unavailable: BTreeMap::new(),
         };
-        // The password follows only once the port has responded as Redis does.
-        let needs_login = match connection.query("PING") {
+        connection.needs_login = match connection.query("PING") {
             Err(Error::Closed | Error::Protocol) if config.tls.is_none() && Transport::has_tls(address) => {
                 return Err(Error::NeedsTls);
             }
@@ -86,21 +93,31 @@ impl Connection {
             Ok(pong) if pong.text() != "PONG" => return Err(Error::Protocol),
             result => result == Err(Error::NeedsLogin),
         };
-        match connection.log_in(&config.login, needs_login) {
-            Err(error) if error.is_login() && connection.log_in_to_sentinel(config, needs_login) => {}
-            result => result?,
-        }
-        connection.unavailable.clear();
-        let _is_optional = connection.call(Request::new("CLIENT SETNAME").arg(CLIENT_NAME));
         Ok(connection)
     }
 
-    fn log_in(&mut self, login: &Login, is_required: bool) -> Result<()> {
+    /// Logs in with the first of the allowed logins that the server accepts.
+    pub(crate) fn authenticate(&mut self, config: &Config, allowed: Logins) -> Result<()> {
+        if allowed.data {
+            match self.log_in(&config.login) {
+                Ok(()) => self.has_logged_in = self.needs_login || config.login.user.is_some(),
+                Err(error) if error.is_login() && allowed.sentinel && self.log_in_to_sentinel(config).is_ok() => {}
+                Err(error) => return Err(error),
+            }
+        } else {
+            self.log_in_to_sentinel(config)?;
+        }
+        self.unavailable.clear();
+        let _is_optional = self.call(Request::new("CLIENT SETNAME").arg(CLIENT_NAME));
+        Ok(())
+    }
+
+    fn log_in(&mut self, login: &Login) -> Result<()> {
         let request = match (&login.user, &login.password) {
             (Some(user), password) => Request::new("AUTH")
                 .arg(user)
                 .arg(password.as_deref().unwrap_or_default()),
-            (None, _) if !is_required => return Ok(()),
+            (None, _) if !self.needs_login => return Ok(()),
             (None, Some(password)) => Request::new("AUTH").arg(password),
             (None, None) => return Err(Error::NeedsLogin),
         };
@@ -112,9 +129,10 @@ impl Connection {
     }
 
     /// Tries the Sentinels' login. A node with data is never used as another user than the one that was named.
-    fn log_in_to_sentinel(&mut self, config: &Config, is_required: bool) -> bool {
-        self.log_in(&config.sentinel_login, is_required).is_ok()
-            && (self.query("INFO server")).is_ok_and(|info| Fields::from_info(&info.text()).is_sentinel())
+    fn log_in_to_sentinel(&mut self, config: &Config) -> Result<()> {
+        self.log_in(&config.sentinel_login)?;
+        let is_sentinel = Fields::from_info(&self.query("INFO server")?.text()).is_sentinel();
+        is_sentinel.then_some(()).ok_or_else(mismatch)
     }
 
     pub(crate) fn select(&mut self, db: u32) -> Result<()> {

@@ -34,6 +34,12 @@ pub enum Error {
     /// The server rejected the user or the password.
     #[error("invalid user or password (WRONGPASS)")]
     WrongLogin,
+    /// A discovered address requires a login, and may be another deployment's.
+    #[error("it requires a login, and has not shown that it belongs to this deployment")]
+    LoginWithheld,
+    /// The server at a discovered address is not known to belong to the deployment, for this reason.
+    #[error("{0}")]
+    Unverified(String),
     /// The server accepts no further client.
     #[error("max number of clients reached")]
     MaxClients,

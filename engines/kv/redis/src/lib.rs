@@ -8,6 +8,7 @@ mod client;
 mod config;
 mod connection;
 mod error;
+mod identity;
 mod relay;
 mod report;
 mod response;

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::{
     Address, Client,
+    client::for_each,
     connection::{Connection, Request},
     error::{Error, Result},
     response::{Fields, Response},
@@ -251,7 +252,7 @@ impl Client {
         let mut listing = Listing::default();
         for (node, result) in nodes
             .iter()
-            .zip(self.with_each(nodes, &|connection, node| read(report, connection, node)))
+            .zip(for_each(nodes, &|node| self.with(node, |connection| read(report, connection, node))))
         {
             match result {
                 Ok(rows) => listing.rows.extend(rows),
@@ -286,7 +287,8 @@ impl Client {
         duration: Duration,
         receive: &mut dyn FnMut(serde_json::Value) -> bool,
     ) -> Result<()> {
-        let (mut connection, redactor) = (Connection::open(node, &self.config)?, Redactor::configured());
+        self.check_is_verified(node)?;
+        let (mut connection, redactor) = (self.open(node)?, Redactor::configured());
         connection.query("MONITOR")?;
         let deadline = Instant::now() + duration;
         loop {

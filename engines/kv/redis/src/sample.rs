@@ -127,6 +127,12 @@ pub(crate) struct Sample {
     pub(crate) topology_error: Option<Error>,
     pub(crate) slow: Vec<SlowCommand>,
     pub(crate) has_paused_writer: bool,
+    /// Whether it has accepted the login for nodes with data.
+    pub(crate) has_logged_in: bool,
+    /// The ID by which other Sentinels know this one. It is not its `run_id`.
+    pub(crate) sentinel_id: Option<String>,
+    /// The address under which its primary lists this replica, if it announces no other.
+    pub(crate) listed_address: Option<Address>,
 }
 
 impl Sample {
@@ -157,7 +163,9 @@ impl Sample {
         let mut sample =
             (connection.query("INFO")).map_or_else(Self::failed, |info| Self::from_info(&info.text(), address));
         sample.ping = Some(ping);
+        sample.has_logged_in = connection.has_logged_in;
         if sample.info.is_sentinel() {
+            sample.sentinel_id = connection.query("SENTINEL MYID").ok().map(|id| id.text().into());
             sample.topology_error = sample.read_groups(connection, address, master).err();
         } else if sample.error.is_none() {
             sample.read_details(connection, address);
@@ -166,6 +174,31 @@ impl Sample {
             sample.topology_error = sample.read_cluster(connection, address).err();
         }
         connection.failure.clone().map_or(Ok(sample), Err)
+    }
+
+    /// Sets `listed_address` from the local end of a replica's link. Redis reports that from 6.2.
+    pub(crate) fn read_listed_address(&mut self, connection: &mut Connection, address: &Address) {
+        let Ok(link) = connection.call(Request::new("CLIENT LIST").arg("TYPE").arg("master")) else {
+            return;
+        };
+        if let Some((host, _)) = Fields::from_list(&link.text(), ' ').text("laddr").rsplit_once(':') {
+            self.listed_address = address.peer(host.trim_matches(['[', ']']), self.info.text("tcp_port"));
+        }
+    }
+
+    /// Returns whether it has reported anything about itself or others.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.error.is_none() || !self.members.is_empty()
+    }
+
+    /// Returns whether it is a replica that is connected to its primary.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.info.text("master_link_status") == "up"
+    }
+
+    /// Returns whether it is a replica that receives or loads a full copy.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.info.text("master_sync_in_progress") == "1"
     }
 
     pub(crate) fn is_cluster(&self) -> bool {

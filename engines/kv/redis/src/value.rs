@@ -114,6 +114,8 @@ impl Client {
                         .and_then(|(host, port)| at.node.peer(host, port))
                         .ok_or(Error::Protocol)?;
                     at.is_importing = code == "ASK";
+                    // `redis-cli -c` logs in there too.
+                    self.deployment.lock().add_redirect(at.node.clone());
                 }
                 Ok(_) | Err(Error::Unavailable(_)) => return Ok((at, KeyInfo::new(key, &responses))),
                 Err(error) => return Err(error.clone()),

@@ -63,6 +63,7 @@ pub(crate) const KIND: PaneKind = {
         "prefix",
         recording::OPTION,
         "redis",
+        "send-login-to",
         "server-name",
         "user",
         "write",

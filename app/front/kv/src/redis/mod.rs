@@ -8,7 +8,7 @@ mod tables;
 use std::{path::Path, process::ExitCode};
 
 use qd_command::EarlyCommand;
-use qd_kv_redis::{Config, Error, TlsConfig};
+use qd_kv_redis::{Address, Config, Error, TlsConfig};
 
 const PROGRAM: &str = "redis";
 const MAX_PASSWORD_BYTES: usize = 64 << 10;
@@ -48,12 +48,17 @@ fn configure(mut config: Config, option: &dyn Fn(&str) -> Option<String>, base: 
     config.login.user = option("user").or(config.login.user);
     config.sentinel_login.password = variable("QD_SENTINEL_AUTH");
     config.master = option("master");
+    for text in option("send-login-to").iter().flat_map(|list| list.split(',')) {
+        // The text may be a URL with a password, so it is not repeated.
+        let invalid = || Error::Invalid("invalid `send-login-to` value: expected HOST:PORT,…".to_owned());
+        config.send_login_to.push(Address::parse_tcp(text.trim()).ok_or_else(invalid)?);
+    }
     if let Some(db) = option("db") {
         config.db = db
             .parse()
             .map_err(|_| Error::Invalid(format!("invalid `db` value `{db}`: expected a number")))?;
     }
-    if let qd_kv_redis::Address::Unix(path) = &mut config.address {
+    if let Address::Unix(path) = &mut config.address {
         *path = base.join(&*path).components().collect();
     }
     config.tls = Some(tls_config(option, base))

@@ -177,6 +177,7 @@ impl NodeRules<'_> {
                     repair,
                 );
             }
+            Error::LoginWithheld | Error::Unverified(_) => return self.add_unverified(error),
             Error::NeedsLogin | Error::WrongLogin => {
                 "log in with L in the pane, or set REDISCLI_AUTH and --user".into()
             }
@@ -199,6 +200,23 @@ impl NodeRules<'_> {
             format!("cannot be read: {error}"),
             repair,
         );
+    }
+
+    fn add_unverified(&mut self, error: &Error) {
+        let repair = if *error == Error::LoginWithheld {
+            let allow = command(&self.status.seed, &format!("--send-login-to {}", self.node.address));
+            format!("if it belongs, send it the login with {allow}, or set the pane's `send-login-to`")
+        } else {
+            format!("check the address that is announced, or read that server alone with {}", self.command("status"))
+        };
+        self.add("store-unknown", Effect::Unknown, format!("is unknown: {error}"), repair);
+        let primary = self.node.primary.as_ref().and_then(|primary| self.status.node(primary));
+        if let Some(primary) = primary.filter(|primary| primary.error().is_none())
+            && self.node.is_reached_by_peers.is_none()
+        {
+            let text = format!("is no longer connected to {}", primary.address);
+            self.add("store-replica-broken", Effect::Degraded, text, "read the replica's log");
+        }
     }
 
     fn add_down(&mut self, error: &Error) {

@@ -46,6 +46,9 @@ pub(crate) struct RedisArgs {
     /// Name of the master, for a Sentinel that monitors several
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) master: Option<String>,
+    /// Discovered nodes that also get the login, such as a primary's replicas, separated by commas
+    #[arg(long, global = true, value_name = "ADDRESSES")]
+    pub(crate) send_login_to: Option<String>,
     /// Node to read or change, as `members` lists it; lists also accept `all`
     #[arg(long, global = true, value_name = "ADDRESS")]
     pub(crate) node: Option<String>,

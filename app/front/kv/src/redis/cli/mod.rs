@@ -51,6 +51,8 @@ impl RedisArgs {
         }
         config.db = self.db.unwrap_or(config.db);
         config.tls = config.tls.or(self.tls.then(Default::default));
+        let node = self.node.as_deref().filter(|node| *node != "all");
+        config.send_login_to.extend(node.and_then(Address::parse_tcp));
         let option = |name: &str| self.options().into_iter().find(|(it, _)| *it == name)?.1;
         super::configure(config, &option, &std::env::current_dir().unwrap_or_default()).map_err(Failure::usage)
     }
@@ -68,6 +70,7 @@ impl RedisArgs {
             ("password-file", absolute(&self.password_file)),
             ("server-name", self.sni.clone()),
             ("master", self.master.clone()),
+            ("send-login-to", self.send_login_to.clone()),
         ]
     }
 
