@@ -15,6 +15,7 @@ import os
 import random
 import shutil
 import socket
+import ssl
 import stat
 import struct
 import subprocess
@@ -429,6 +430,57 @@ class Mock(BaseHTTPRequestHandler):
 MOCK = "127.0.0.1:5010"
 
 
+class Redirector(Mock):
+    """Several TLS servers. Each path on each port has a fixed response, and any other is not found."""
+
+    responses: dict[str, tuple[int, str, str]] = {}
+    # The ports that have received a login or a body.
+    recipients: set[int] = set()
+
+    def do_GET(self) -> None:
+        port = self.connection.getsockname()[1]
+        if self.rfile.read(int(self.headers["Content-Length"] or 0)) or self.headers["Authorization"]:
+            self.recipients.add(port)
+        status, name, value = self.responses.get(f"{port}{self.path.split('?')[0]}", (404, "X", "x"))
+        self.reply(status, header=(name, value))
+
+    def do_POST(self) -> None:
+        self.do_GET()
+
+
+def logins_stay_with_the_registry() -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("tls.crt", "tls.key")
+    for port in (5020, 5021):
+        server = ThreadingHTTPServer(("127.0.0.1", port), Redirector)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def challenge(origin: str) -> tuple[int, str, str]:
+        return 401, "WWW-Authenticate", f'Bearer realm="{origin}/token"'
+
+    def redirect(url: str) -> tuple[int, str, str]:
+        return 307, "Location", url
+
+    own, other, manifest = "https://127.0.0.1:5020", "https://127.0.0.1:5021", "5020/v2/app/manifests/1"
+    password, basic = {"auth": base64.b64encode(b"user:secret").decode()}, (401, "WWW-Authenticate", 'Basic realm="x"')
+    Mock.logins.clear()
+    for what, login, responses, message in (
+        ("a token service without TLS", password, {"5020/v2/": challenge(f"http://{MOCK}")}, "does not use TLS"),
+        ("a redirect without TLS", password, {manifest: redirect(f"http://{MOCK}/a")}, "does not use TLS"),
+        ("another server's challenge", password, {"5020/v2/": redirect(f"{other}/v2/"), "5021/v2/": challenge(other)}, "not found"),
+        ("two redirects", password, {"5020/v2/": basic, manifest: redirect(f"{other}/a"), "5021/a": redirect("/b")}, "not found"),
+        ("a redirected identity token", {"identitytoken": "secret"}, {"5020/v2/": challenge(own), "5020/token": redirect(f"{other}/a")},
+         "to another server"),
+    ):
+        Redirector.responses = responses
+        config = json.dumps({"auths": {"127.0.0.1:5020": login}})
+        Path("redirected").mkdir(exist_ok=True)
+        Path("redirected/config.json").write_text(config)
+        refused(what, ["--ca-file", "ca.crt", "127.0.0.1:5020/app:1"], message, env=[f"DOCKER_CONFIG={HOME}/redirected"])
+    checks.equal("only the registry gets its login, and nothing goes without TLS", (Redirector.recipients, Mock.logins), ({5020}, set()))
+
+
 def mirrors() -> None:
     """Docker Hub cannot be reached from the script's network namespace, so its images can come only from a mirror."""
     env = [f"QD_IMAGE_DIR={HOME}/mirrored", f"DOCKER_CONFIG={HOME}/logins"]
@@ -535,6 +587,7 @@ real_trees()
 bad_input()
 without_root(edge)
 tls_and_passwords(edge)
+logins_stay_with_the_registry()
 mirrors()
 proxy_failures()
 interruptions()

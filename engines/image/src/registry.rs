@@ -19,8 +19,9 @@ use oci_client::manifest::{
 };
 use qd_core::retry::Retry;
 use reqwest::{
-    Certificate, Client, RequestBuilder, Response, StatusCode, Url,
-    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
+    Certificate, Client, Method, RequestBuilder, Response, StatusCode, Url,
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION, WWW_AUTHENTICATE},
+    redirect::Policy,
 };
 use ring::digest::{SHA256, SHA384, SHA512};
 use serde::Deserialize;
@@ -42,6 +43,7 @@ use crate::{
 /// Docker's and Podman's limit on a manifest or index.
 const MAX_MANIFEST_MIB: usize = 4;
 const MAX_TOKEN_RESPONSE_MIB: usize = 1;
+const MAX_REDIRECTS: usize = 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const MANIFEST_TYPES: [&str; 4] = [
@@ -65,6 +67,8 @@ pub(crate) struct Registry {
     remote: RemoteReference,
     /// The URL of `/v2/`.
     api: Url,
+    /// Whether every request must use TLS, also those to the token service and to storage.
+    requires_tls: bool,
     login: Option<Login>,
     /// The response to the registry's last challenge.
     authorization: Mutex<Option<HeaderValue>>,
@@ -109,6 +113,7 @@ impl Registry {
         }
         let client = Client::builder()
             .tls_certs_merge(extra_roots)
+            .redirect(Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("quarterdeck/", qd_version::version!()));
@@ -127,6 +132,7 @@ impl Registry {
             client: client.build().map_err(tls_error)?,
             remote,
             api,
+            requires_tls: transport == Transport::Https,
             login,
             authorization: Mutex::default(),
             auth_note,
@@ -178,8 +184,7 @@ impl Registry {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let mut response = self.send(request(), used.clone()).await?;
-        // The storage that a blob is redirected to must not choose where the login is sent.
-        if response.status() == StatusCode::UNAUTHORIZED && response.url().origin() == self.api.origin() {
+        if response.status() == StatusCode::UNAUTHORIZED {
             let renewed = self.authorize(&response).await?;
             if renewed.is_some() && renewed != used {
                 response = self.send(request(), renewed).await?;
@@ -192,18 +197,59 @@ impl Registry {
         }
     }
 
+    /// Sends a request, and follows redirects. Neither `authorization` nor a body leaves the request's origin.
     async fn send(&self, request: RequestBuilder, authorization: Option<HeaderValue>) -> Result<Response, Failure> {
         let request = authorization
             .into_iter()
             .fold(request, |request, value| request.header(AUTHORIZATION, value));
-        request
-            .send()
-            .await
-            .map_err(|e| unreachable(&self.remote.host, &e).into())
+        let host = &self.remote.host;
+        let invalid = |reason: &str| Failure::from(Error::Invalid(format!("invalid redirect from {host}: {reason}")));
+        let mut request = request.build().map_err(|error| unreachable(host, &error))?;
+        for _ in 0..=MAX_REDIRECTS {
+            self.check_tls(request.url())?;
+            let copy = request.try_clone().ok_or_else(|| invalid("the request cannot be repeated"))?;
+            let response = self.client.execute(copy).await.map_err(|error| unreachable(host, &error))?;
+            let status = response.status().as_u16();
+            let (301..=303 | 307 | 308, Some(location)) = (status, response.headers().get(LOCATION)) else {
+                return Ok(response);
+            };
+            let next = request.url().join(&String::from_utf8_lossy(location.as_bytes())).ok();
+            let next = next.filter(|next| matches!(next.scheme(), "http" | "https"));
+            let next = next.ok_or_else(|| invalid("expected an HTTP or HTTPS location"))?;
+            if status <= 303 {
+                *request.method_mut() = Method::GET;
+                *request.body_mut() = None;
+                request.headers_mut().remove(CONTENT_TYPE);
+            }
+            if next.origin() != request.url().origin() {
+                if request.body().is_some() {
+                    return Err(invalid("it would send the identity token to another server"));
+                }
+                request.headers_mut().remove(AUTHORIZATION);
+            }
+            *request.url_mut() = next;
+        }
+        Err(invalid("too many redirects"))
+    }
+
+    /// Fails for a redirect's target or a token service that would drop TLS.
+    fn check_tls(&self, url: &Url) -> Result<()> {
+        if !self.requires_tls || url.scheme() == "https" {
+            return Ok(());
+        }
+        Err(Error::Invalid(format!(
+            "{} refers to {}, which does not use TLS; `insecure = true` in registries.conf allows unencrypted HTTP",
+            self.remote.host,
+            url.origin().ascii_serialization()
+        )))
     }
 
     /// Stores and returns the `Authorization` header that meets the response's challenge, if there is one.
     async fn authorize(&self, response: &Response) -> Result<Option<HeaderValue>, Failure> {
+        // The target of a redirect must not choose where the login is sent.
+        if response.url().origin() != self.api.origin() {
+            return Ok(None);
+        }
         let challenges = response.headers().get_all(WWW_AUTHENTICATE);
         let bearer = challenges.iter().find_map(BearerChallenge::parse);
         let basic = self

@@ -129,7 +129,6 @@ pub(super) fn unreachable(host: &str, error: &reqwest::Error) -> Error {
         cause if cause.contains("certificate") => Error::Invalid(format!(
             "cannot trust {host}: {cause}; a private CA belongs in /etc/containers/certs.d/{host}/ca.crt"
         )),
-        cause if error.is_redirect() => Error::Invalid(format!("invalid redirect from {host}: {cause}")),
         cause => Error::Unavailable(format!("cannot connect to {host}: {cause}")),
     }
 }
