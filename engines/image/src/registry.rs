@@ -207,8 +207,14 @@ impl Registry {
         let mut request = request.build().map_err(|error| unreachable(host, &error))?;
         for _ in 0..=MAX_REDIRECTS {
             self.check_tls(request.url())?;
-            let copy = request.try_clone().ok_or_else(|| invalid("the request cannot be repeated"))?;
-            let response = self.client.execute(copy).await.map_err(|error| unreachable(host, &error))?;
+            let copy = request
+                .try_clone()
+                .ok_or_else(|| invalid("the request cannot be repeated"))?;
+            let response = self
+                .client
+                .execute(copy)
+                .await
+                .map_err(|error| unreachable(host, &error))?;
             let status = response.status().as_u16();
             let (301..=303 | 307 | 308, Some(location)) = (status, response.headers().get(LOCATION)) else {
                 return Ok(response);

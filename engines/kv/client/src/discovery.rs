@@ -27,7 +27,11 @@ pub(crate) async fn identify(channel: &Channel, timeout: Duration) -> Result<u64
 /// Parses an address that a cluster lists. It uses TLS, whatever its scheme, if one of the user's endpoints does.
 pub(crate) fn advertised(text: &str, endpoints: &[String], dialer: &Dialer) -> Result<Address, SetupError> {
     let address = Address::parse(text)?;
-    Ok(if dialer.requires_tls(endpoints) { address.with_tls() } else { address })
+    Ok(if dialer.requires_tls(endpoints) {
+        address.with_tls()
+    } else {
+        address
+    })
 }
 
 /// Returns the URL to use of a member of PD, which is an `https` one after an endpoint with TLS.
@@ -87,11 +91,16 @@ pub(crate) async fn find(
             }
         }
     }
-    let url = members.leader.as_ref().and_then(|leader| client_url(leader, endpoints, dialer));
+    let url = members
+        .leader
+        .as_ref()
+        .and_then(|leader| client_url(leader, endpoints, dialer));
     let leader = url
         .filter(|url| !url.ends_with(endpoint.as_str()))
         .and_then(|url| dialer.channel(&advertised(url, endpoints, dialer).ok()?).ok());
-    let Some(leader) = leader else { return Ok((channel, cluster)) };
+    let Some(leader) = leader else {
+        return Ok((channel, cluster));
+    };
     // Behind a port mapping, the leader's address can be another cluster's. If that one responds too late for this
     // check, it rejects the cluster ID in each request.
     let is_foreign = identify(&leader, COMPARE_TIMEOUT).await.is_ok_and(|id| id != cluster);
@@ -112,7 +121,10 @@ mod tests {
         for (endpoint, uses_tls, url) in [("https://a:1", true, "https://b:2"), ("a:1", false, "http://b:1")] {
             let endpoints = [endpoint.to_owned()];
             for listed in ["store:20160", "http://b:1"] {
-                assert_eq!(dialer.uses_tls(&advertised(listed, &endpoints, &dialer).unwrap()), uses_tls);
+                assert_eq!(
+                    dialer.uses_tls(&advertised(listed, &endpoints, &dialer).unwrap()),
+                    uses_tls
+                );
             }
             assert_eq!(client_url(&member, &endpoints, &dialer).unwrap(), url);
         }

@@ -124,7 +124,11 @@ impl Client {
     }
 
     /// Like [`Client::connect`]. With a cluster ID, it skips the endpoints of other clusters.
-    pub async fn connect_to_cluster(endpoints: &[String], dialer: Dialer, cluster: Option<u64>) -> Result<Self, ClientError> {
+    pub async fn connect_to_cluster(
+        endpoints: &[String],
+        dialer: Dialer,
+        cluster: Option<u64>,
+    ) -> Result<Self, ClientError> {
         let pd = find(endpoints, &dialer, cluster).await?;
         Ok(Self(
             Arc::new(Inner {
@@ -273,7 +277,9 @@ impl Client {
         let store = store.ok_or_else(|| ClientError::Refused(format!("store {id} not found")))?;
         let channel = match self.0.cache.lock().channels.entry(store.address.clone()) {
             Entry::Occupied(known) => known.get().clone(),
-            Entry::Vacant(slot) => slot.insert(self.0.dialer.channel(&self.advertised_address(&store.address)?)?).clone(),
+            Entry::Vacant(slot) => slot
+                .insert(self.0.dialer.channel(&self.advertised_address(&store.address)?)?)
+                .clone(),
         };
         // A node of `qd kv serve` has one address for everything, PD included. All such clusters number their stores
         // and regions alike, so another one would accept the requests.

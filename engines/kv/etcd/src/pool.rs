@@ -44,7 +44,9 @@ pub(crate) struct MemberPool {
 /// Converts the error of a read, or of a write that certainly had no effect.
 pub(crate) fn read_error(fault: &RpcError) -> CommandError {
     match fault {
-        RpcError::Unreached(_) | RpcError::Unverified(_) | RpcError::Lost(_) => CommandError::Unavailable(fault.message()),
+        RpcError::Unreached(_) | RpcError::Unverified(_) | RpcError::Lost(_) => {
+            CommandError::Unavailable(fault.message())
+        }
         _ => CommandError::Refused(fault.message()),
     }
 }

@@ -306,7 +306,9 @@ impl Client {
 
 pub(crate) async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-    grpc.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
+    grpc.ready()
+        .await
+        .map_err(|error| Status::from_error(Box::new(error)))?;
     Ok(grpc)
 }
 

@@ -220,7 +220,10 @@ impl ClusterState {
         let is_connected = lists.map(|peers| peers.contains(&member.id)).max();
         let error = seen.and_then(EndpointState::error);
         let is_closed = matches!(error, Some(RpcError::Unreached(why)) if why == "connection refused");
-        let is_unverified = seen.map_or_else(|| self.lacks_tls(member), |_| matches!(error, Some(RpcError::Unverified(_))));
+        let is_unverified = seen.map_or_else(
+            || self.lacks_tls(member),
+            |_| matches!(error, Some(RpcError::Unverified(_))),
+        );
         match is_connected {
             _ if is_closed && seen.is_some_and(|s| s.heard.is_some()) => Silence::Down,
             Some(true) | None if is_unverified => Silence::Unverified,
@@ -303,7 +306,10 @@ impl ClusterState {
             .seen
             .iter()
             .filter_map(|s| Some(unsigned(s.status()?.header.as_ref()?.revision)));
-        let verified = self.seen.iter().filter(|seen| seen.member.is_some() && !seen.is_unverified());
+        let verified = self
+            .seen
+            .iter()
+            .filter(|seen| seen.member.is_some() && !seen.is_unverified());
         let region = Region {
             id: 1,
             epoch: Epoch::default(),
@@ -537,7 +543,10 @@ mod tests {
         };
         let (both, plain) = (member(&["http://b:1", "https://b:2"]), member(&["http://b:1"]));
         assert_eq!(state.client_url(&both).unwrap(), "https://b:2");
-        assert_eq!((state.client_url(&plain), state.silence(&plain)), (None, Silence::Unverified));
+        assert_eq!(
+            (state.client_url(&plain), state.silence(&plain)),
+            (None, Silence::Unverified)
+        );
         assert!(state.node(&plain).state.detail().unwrap().contains("no https URL"));
     }
 

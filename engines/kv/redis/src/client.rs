@@ -17,6 +17,7 @@ use crate::{
     connection::Connection,
     error::{Error, Result},
     identity::{Deployment, Logins, mismatch},
+    response::Response,
     sample::Sample,
 };
 
@@ -230,10 +231,15 @@ impl Client {
                 named.insert(peer.clone());
             }
             deployment.update(&samples);
-            let is_read = |peer: &Address| samples.contains_key(peer) || unverified.iter().any(|(address, _)| address == peer);
+            let is_read =
+                |peer: &Address| samples.contains_key(peer) || unverified.iter().any(|(address, _)| address == peer);
             pending = named.into_iter().filter(|peer| !is_read(peer)).collect();
         }
-        samples.extend(unverified.into_iter().map(|(address, _)| (address, Sample::failed(mismatch()))));
+        samples.extend(
+            unverified
+                .into_iter()
+                .map(|(address, _)| (address, Sample::failed(mismatch()))),
+        );
         self.deployment.lock().qualify_errors(&mut samples, &self.config);
         drop_departed(seed, &mut samples, known);
         self.deployment.lock().retain(&samples);

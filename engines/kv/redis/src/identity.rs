@@ -56,8 +56,15 @@ impl Deployment {
             };
         }
         // A node's old sample does not vouch for the next server at its address.
-        let others = || self.verified.iter().filter(|(own, _)| *own != address).map(|(_, sample)| sample);
-        let mut sentinels = others().flat_map(|sample| &sample.groups).flat_map(|group| &group.sentinels);
+        let others = || {
+            self.verified
+                .iter()
+                .filter(|(own, _)| *own != address)
+                .map(|(_, sample)| sample)
+        };
+        let mut sentinels = others()
+            .flat_map(|sample| &sample.groups)
+            .flat_map(|group| &group.sentinels);
         let is_sentinel = sentinels.any(|peer| peer.address == *address);
         let is_shared_with_sentinels = others().any(|sample| sample.info.is_sentinel() && sample.has_logged_in);
         let has_clients = self.redirects.contains(address)
@@ -73,7 +80,10 @@ impl Deployment {
     fn is_upstream(&self, address: &Address, seed: &Address) -> bool {
         let linked_primary = |replica: &Address| {
             let sample = self.verified.get(replica)?;
-            sample.primary.as_ref().filter(|_| sample.is_linked() || sample.is_syncing())
+            sample
+                .primary
+                .as_ref()
+                .filter(|_| sample.is_linked() || sample.is_syncing())
         };
         // Replicas can form a cycle.
         std::iter::successors(linked_primary(seed), |primary| linked_primary(primary))
@@ -94,7 +104,9 @@ impl Deployment {
 
     /// Replaces the errors of unidentified servers that would blame the deployment or the password.
     pub(crate) fn qualify_errors(&self, samples: &mut BTreeMap<Address, Sample>, config: &Config) {
-        let is_accepted = samples.values().any(|sample| sample.has_logged_in && !sample.info.is_sentinel());
+        let is_accepted = samples
+            .values()
+            .any(|sample| sample.has_logged_in && !sample.info.is_sentinel());
         for (address, sample) in samples.iter_mut() {
             if *address == config.address || sample.is_readable() {
                 continue;
@@ -129,7 +141,8 @@ fn is_same_id(first: &str, second: &str) -> bool {
 /// Returns whether a cluster's or a Sentinel's clients log in to an address. They skip failed nodes, except a master.
 fn sends_clients_to(sample: &Sample, address: &Address) -> bool {
     let is_usable = |peer: &Peer| peer.address == *address && !peer.fields.has_flag("s_down");
-    let is_monitored = |group: &SentinelGroup| group.primary.address == *address || group.replicas.iter().any(is_usable);
+    let is_monitored =
+        |group: &SentinelGroup| group.primary.address == *address || group.replicas.iter().any(is_usable);
     let mut members = sample.members.iter().filter(|member| !member.has_flag("fail"));
     members.any(|member| member.address.as_ref() == Some(address)) || sample.groups.iter().any(is_monitored)
 }
@@ -140,7 +153,11 @@ fn is_cluster_member(known: &Sample, address: &Address, sample: &Sample) -> bool
     }
     // A node that loads its data does not report its ID, and the cluster's clients fail at its address all the same.
     let is_loading = sample.is_cluster() && sample.info.text("loading") == "1";
-    is_loading && known.members.iter().any(|member| member.address.as_ref() == Some(address))
+    is_loading
+        && known
+            .members
+            .iter()
+            .any(|member| member.address.as_ref() == Some(address))
 }
 
 fn is_in_group(group: &SentinelGroup, address: &Address, sample: &Sample) -> bool {
@@ -171,9 +188,15 @@ fn shares_history(first: &Sample, second: &Sample) -> bool {
 fn awaits_history(primary: &Sample, replica: &Sample) -> bool {
     let (port, primary_port) = (replica.info.number("tcp_port"), replica.info.number("master_port"));
     // Before 4.0 there are no replication IDs.
-    let has_no_ids = [primary, replica].iter().all(|node| node.info.get("master_replid").is_none());
-    let is_copying = |entry: &Peer| replica.is_syncing() || !replica.is_linked() && entry.fields.text("state") != "online";
-    let mut entries = primary.replicas.iter().filter(|entry| entry.fields.number("port") == port);
+    let has_no_ids = [primary, replica]
+        .iter()
+        .all(|node| node.info.get("master_replid").is_none());
+    let is_copying =
+        |entry: &Peer| replica.is_syncing() || !replica.is_linked() && entry.fields.text("state") != "online";
+    let mut entries = primary
+        .replicas
+        .iter()
+        .filter(|entry| entry.fields.number("port") == port);
     primary_port == primary.info.number("tcp_port") && entries.any(|entry| has_no_ids || is_copying(entry))
 }
 
@@ -238,11 +261,31 @@ mod tests {
         for (state, info, is_member) in [
             ("online", "master_replid:bb master_replid2:00".to_owned(), false),
             ("online", "master_replid:bb master_replid2:aa".to_owned(), false),
-            ("online", format!("{replica} master_link_status:up master_replid:aa"), true),
-            ("online", format!("{replica} master_link_status:up master_replid:bb master_replid2:00"), false),
-            ("online", format!("{replica} master_link_status:down master_replid:bb"), false),
-            ("online", format!("{replica} master_sync_in_progress:1 master_replid:bb"), true),
-            ("wait_bgsave", format!("{replica} master_link_status:down master_replid:bb"), true),
+            (
+                "online",
+                format!("{replica} master_link_status:up master_replid:aa"),
+                true,
+            ),
+            (
+                "online",
+                format!("{replica} master_link_status:up master_replid:bb master_replid2:00"),
+                false,
+            ),
+            (
+                "online",
+                format!("{replica} master_link_status:down master_replid:bb"),
+                false,
+            ),
+            (
+                "online",
+                format!("{replica} master_sync_in_progress:1 master_replid:bb"),
+                true,
+            ),
+            (
+                "wait_bgsave",
+                format!("{replica} master_link_status:down master_replid:bb"),
+                true,
+            ),
         ] {
             let own = format!("tcp_port:1 master_replid:aa master_replid2:00 slave0:ip=a,port=2,state={state}");
             let deployment = deployment(sample(&own));
@@ -264,11 +307,18 @@ mod tests {
 
     #[test]
     fn cluster_node_needs_a_listed_id_and_a_failed_one_gets_no_login() {
-        let deployment = deployment(cluster_node(&["x a:1 myself,master", "y a:2 master", "z a:3 master,fail"]));
+        let deployment = deployment(cluster_node(&[
+            "x a:1 myself,master",
+            "y a:2 master",
+            "z a:3 master,fail",
+        ]));
         assert!(contains(&deployment, 2, &cluster_node(&["y a:2 myself,master"])));
         assert!(!contains(&deployment, 2, &cluster_node(&["other a:2 myself,master"])));
         assert!(!contains(&deployment, 2, &sample("")));
-        assert_eq!([2, 3].map(|port| logins(&deployment, port)), [(true, false), (false, false)]);
+        assert_eq!(
+            [2, 3].map(|port| logins(&deployment, port)),
+            [(true, false), (false, false)]
+        );
     }
 
     #[test]

@@ -250,10 +250,9 @@ impl Client {
     /// Reads a list from these nodes.
     pub fn report(&self, report: Report, nodes: &[Address]) -> Listing {
         let mut listing = Listing::default();
-        for (node, result) in nodes
-            .iter()
-            .zip(for_each(nodes, &|node| self.with(node, |connection| read(report, connection, node))))
-        {
+        for (node, result) in nodes.iter().zip(for_each(nodes, &|node| {
+            self.with(node, |connection| read(report, connection, node))
+        })) {
             match result {
                 Ok(rows) => listing.rows.extend(rows),
                 Err(error) => listing.errors.push((node.clone(), error)),

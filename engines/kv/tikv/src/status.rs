@@ -116,7 +116,12 @@ impl Probe {
     async fn connect(&mut self) -> Result<Client, String> {
         // PD's other members are known only after a first connection, and count only with that cluster's ID.
         let expected = self.cluster.filter(|_| self.endpoints.len() > self.configured);
-        let client = within(Client::connect_to_cluster(&self.endpoints, self.dialer.clone(), expected)).await?;
+        let client = within(Client::connect_to_cluster(
+            &self.endpoints,
+            self.dialer.clone(),
+            expected,
+        ))
+        .await?;
         let (shown, found) = (*self.cluster.get_or_insert(client.cluster()), client.cluster());
         if shown != found {
             return Err(format!(
@@ -134,7 +139,8 @@ impl Probe {
             .members;
         let urls = members.into_iter().flat_map(|member| member.client_urls);
         let requires_tls = self.dialer.requires_tls(&self.endpoints[..self.configured]);
-        let is_usable = |url: &String| Address::parse(url).is_ok_and(|address| self.dialer.uses_tls(&address) == requires_tls);
+        let is_usable =
+            |url: &String| Address::parse(url).is_ok_and(|address| self.dialer.uses_tls(&address) == requires_tls);
         let mut urls = Vec::from_iter(urls.filter(is_usable));
         urls.sort();
         if urls.len() < 2 || urls == self.endpoints[self.configured..] {

@@ -155,7 +155,11 @@ impl Rules<'_> {
         if self.seen.quorum == QuorumCheck::NeedsLogin {
             return self.unconfirmed();
         }
-        let errors = self.status.nodes.iter().filter_map(|node| Some((node, node.state.detail()?)));
+        let errors = self
+            .status
+            .nodes
+            .iter()
+            .filter_map(|node| Some((node, node.state.detail()?)));
         // With endpoints of two clusters, a rejected password may be the other cluster's doing.
         let rank = |(node, error): &(&Node, &str)| {
             let is_unverified = self.seen.silence(node) == Some(Silence::Unverified);

@@ -47,6 +47,15 @@ export class Room extends DurableObject {
     return "acknowledged";
   }
   async notify() { return (await fetch("http://network/notified")).status; }
+  fetch({ url, headers }) {
+    const target = new URL(url).searchParams.get("to");
+    return target ? Response.redirect(target) : new Response(headers.get("authorization") ?? "none");
+  }
+  async redirect() {
+    const stub = this.env.ROOM.getByName("other"), init = { headers: { authorization: "secret" } };
+    const follow = async (target) => (await stub.fetch(`http://a/?to=${target}`, init)).text();
+    return `${await follow("http://a/end")} ${await follow("http://b/end")}`;
+  }
   async arm() {
     await this.ctx.storage.setAlarm(Date.now());
     return "armed";
@@ -109,6 +118,12 @@ fn start(dir: &Dir) -> (Client, Arc<Network>) {
     let (client, network) = (Client::start(settings), Arc::new(Network::default()));
     client.worker.activate(network.clone());
     (client, network)
+}
+
+#[test]
+fn stub_drops_authorization_on_a_cross_origin_redirect() {
+    let dir = project();
+    assert_eq!(start(&dir).0.get("/redirect"), "secret none");
 }
 
 #[test]

@@ -51,7 +51,9 @@ fn configure(mut config: Config, option: &dyn Fn(&str) -> Option<String>, base: 
     for text in option("send-login-to").iter().flat_map(|list| list.split(',')) {
         // The text may be a URL with a password, so it is not repeated.
         let invalid = || Error::Invalid("invalid `send-login-to` value: expected HOST:PORT,…".to_owned());
-        config.send_login_to.push(Address::parse_tcp(text.trim()).ok_or_else(invalid)?);
+        config
+            .send_login_to
+            .push(Address::parse_tcp(text.trim()).ok_or_else(invalid)?);
     }
     if let Some(db) = option("db") {
         config.db = db

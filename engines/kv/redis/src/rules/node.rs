@@ -207,7 +207,10 @@ impl NodeRules<'_> {
             let allow = command(&self.status.seed, &format!("--send-login-to {}", self.node.address));
             format!("if it belongs, send it the login with {allow}, or set the pane's `send-login-to`")
         } else {
-            format!("check the address that is announced, or read that server alone with {}", self.command("status"))
+            format!(
+                "check the address that is announced, or read that server alone with {}",
+                self.command("status")
+            )
         };
         self.add("store-unknown", Effect::Unknown, format!("is unknown: {error}"), repair);
         let primary = self.node.primary.as_ref().and_then(|primary| self.status.node(primary));

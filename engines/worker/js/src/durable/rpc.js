@@ -8,7 +8,7 @@ const { find, remove, toList } = require("headers");
 const messages = require("messages");
 const { ERRORS, HAS_FULL_ERRORS, pack, unpack } = require("serialize");
 const { afterWrites, waitUntil } = require("server");
-const { INTERNAL, Request, Response, isInMemory, stateOf, take } = messages;
+const { INTERNAL, Request, Response, isInMemory, originOf, stateOf, take } = messages;
 const MAX_REDIRECTS = 20;
 const RESERVED = ["alarm", "connect", "constructor", "dup", "fetch", "webSocketClose", "webSocketError",
   "webSocketMessage"];
@@ -236,6 +236,7 @@ async function fetch(send, input, init) {
     if (response.webSocket && !owners.has(native.current())) native.suspend(ignore);
     if (index < 0) return new Response(INTERNAL, { ...response, isRedirected: redirects > 0 });
     if (redirects === MAX_REDIRECTS) throw new TypeError(`Too many redirects: ${state.url}`);
+    const origin = originOf(request.url);
     if (!(request.url = messages.resolveUrl(fields[index + 1], request.url))) {
       throw new TypeError(`Invalid Location header; unable to follow redirect: ${fields[index + 1]}`);
     } else if (status === 303 ? request.method !== "HEAD" : status < 303 && request.method === "POST") {
@@ -243,6 +244,7 @@ async function fetch(send, input, init) {
     } else if (!isInMemory(request.source)) {
       throw new TypeError("Cannot follow a redirect that needs the request body again, because it was a stream.");
     }
+    if (originOf(request.url) !== origin) remove(request.fields = request.fields.slice(), "authorization", 0);
   }
 }
 

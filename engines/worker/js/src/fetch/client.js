@@ -1,15 +1,13 @@
 // The fetch function.
 const { find, remove, toList, toText } = require("headers");
 const messages = require("messages");
-const { INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Response, isInMemory, resolveUrl } = messages;
+const { INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Response, isInMemory, originOf, resolveUrl } = messages;
 const { NativeSource, perform } = require("sources");
 const MAX_REDIRECTS = 20;
 const BODY_HEADERS = ["content-encoding", "content-language", "content-location", "content-type"];
 const CREDENTIALS = ["authorization", "cookie", "proxy-authorization"];
 // Matches the field `Upgrade: websocket` after any number of pairs of lines.
 const UPGRADE = /^(?:[^\n]*\n[^\n]*\n)*?upgrade\nwebsocket(?:\n|$)/i;
-
-const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
 
 // `target` is the network or a binding.
 async function fetchFrom(target, input, init) {

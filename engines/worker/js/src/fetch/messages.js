@@ -283,7 +283,9 @@ for (const { prototype } of [Body, Request, Response]) {
   }
 }
 
+const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
+
 return {
-  INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Request, Response, TEXT_FIELDS, isInMemory, requestState,
+  INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Request, Response, TEXT_FIELDS, isInMemory, originOf, requestState,
   resolveUrl: native.resolveUrl, stateOf, take, toNative,
 };
