@@ -4,6 +4,7 @@
 //! [`filter`] language, bounded [`stream`]s, values [`publish`]ed without locks, the [`retry`] policy, and
 //! the [`supervise`] module. It must not depend on any engine or UI crate.
 
+mod blocking_poll;
 pub mod clock;
 mod compat;
 pub mod crash_loop;
@@ -24,6 +25,7 @@ pub mod units;
 
 #[allow(deprecated)]
 pub use crate::compat::{Now, Published, When};
+pub use blocking_poll::BlockingPoll;
 pub use clock::{Clock, Cursor, Instant, RealClock, TimeCursor, VirtualClock};
 pub use filter::{Fields, Filter, Schema};
 #[doc(hidden)]

@@ -14,6 +14,7 @@ pub mod path;
 mod peer;
 pub mod private;
 pub mod process;
+pub mod remote;
 pub mod socket;
 pub mod sparse;
 pub mod tasks;
