@@ -1,10 +1,15 @@
 //! Editing text in the user's editor, which runs in a pane of its own.
 
-use std::{path::PathBuf, time::SystemTime};
+use std::{
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::SystemTime,
+};
 
 use qd_mux::{Action, OnExit, PaneSpec};
+use qd_os::blocking::BlockingCall;
 
-use crate::{Context, PaneEvent, View};
+use crate::{Context, PaneEvent, View, scratch::ScratchDir};
 
 /// The largest file that is read back.
 const MAX_EDITED_BYTES: u64 = 4 << 20;
@@ -65,10 +70,34 @@ pub fn editor_at(path: &str, line: u64, column: u64) -> Vec<String> {
 /// A private file that is open in an editor. Dropping this deletes the file.
 #[derive(Debug)]
 pub struct ExternalEditor {
-    dir: tempfile::TempDir,
+    dir: ScratchDir,
     name: &'static str,
-    before: Vec<u8>,
-    written: Option<SystemTime>,
+    before: Arc<[u8]>,
+    /// The time of the last exit that was reported.
+    exited_at: Option<SystemTime>,
+    /// The running check for a later exit. The mutex only keeps the editor `Sync`.
+    check: Mutex<Option<BlockingCall<Option<EditorExit>>>>,
+}
+
+#[derive(Debug, Clone)]
+struct EditorExit {
+    at: SystemTime,
+    text: Result<Vec<u8>, String>,
+}
+
+/// Reads the edited file if the editor has exited since the exit at `known`.
+fn read_exit(dir: &Path, name: &str, known: Option<SystemTime>) -> Option<EditorExit> {
+    let at = std::fs::metadata(dir.join("done")).ok()?.modified().ok()?;
+    if known == Some(at) {
+        return None;
+    }
+    let file = dir.join(name);
+    let text = if std::fs::metadata(&file).is_ok_and(|info| info.len() <= MAX_EDITED_BYTES) {
+        std::fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))
+    } else {
+        Err(format!("{} is missing or larger than 4 MiB", file.display()))
+    };
+    Some(EditorExit { at, text })
 }
 
 /// The result of an edit.
@@ -89,10 +118,13 @@ impl ExternalEditor {
 
     /// Like [`ExternalEditor::open`], in a pane with the arguments of `base`.
     fn open_with(name: &'static str, text: Vec<u8>, base: PaneSpec) -> Result<(ExternalEditor, PaneEvent), String> {
-        let dir = crate::scratch::private_dir("quarterdeck-");
+        let dir = crate::scratch::scratch_dir("quarterdeck-");
         let dir = dir.map_err(|e| format!("cannot create a file for the editor: {e}"))?;
         let file = dir.path().join(name);
-        qd_os::private::write(&file, &text).map_err(|e| format!("{}: {e}", file.display()))?;
+        let before: Arc<[u8]> = text.into();
+        let (path, text) = (file.clone(), Arc::clone(&before));
+        qd_os::blocking::run(&file, move || qd_os::private::write(&path, &text[..]))
+            .map_err(|error| format!("{}: {error}", file.display()))?;
         let mut argv = vec![
             "/bin/sh".to_owned(),
             "-c".to_owned(),
@@ -110,8 +142,9 @@ impl ExternalEditor {
         let editor = ExternalEditor {
             dir,
             name,
-            before: text,
-            written: None,
+            before,
+            exited_at: None,
+            check: Mutex::default(),
         };
         Ok((
             editor,
@@ -119,22 +152,23 @@ impl ExternalEditor {
         ))
     }
 
-    /// Returns the result once, after the editor has exited.
+    /// Returns the result once, after the editor has exited. It never waits, so it must be called repeatedly.
     pub fn poll(&mut self) -> Option<Result<Edited, String>> {
-        let done: PathBuf = self.dir.path().join("done");
-        let written = std::fs::metadata(done).ok()?.modified().ok();
-        if self.written == written {
+        let check = self.check.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let exit = match check.as_ref() {
+            Some(check) => check.try_take()?,
+            None => None,
+        };
+        let Some(exit) = exit else {
+            let (dir, name, known) = (self.dir.path().to_owned(), self.name, self.exited_at);
+            // Without a thread, the next call tries again.
+            *check = BlockingCall::start(move || read_exit(&dir, name, known), drop).ok();
             return None;
-        }
-        self.written = written;
-        let file = self.dir.path().join(self.name);
-        let size = std::fs::metadata(&file).map(|m| m.len()).unwrap_or(u64::MAX);
-        if size > MAX_EDITED_BYTES {
-            return Some(Err(format!("{} is missing or larger than 4 MiB", file.display())));
-        }
-        let read = std::fs::read(&file).map_err(|e| format!("{}: {e}", file.display()));
-        Some(read.map(|text| Edited {
-            is_same: text == self.before,
+        };
+        *check = None;
+        self.exited_at = Some(exit.at);
+        Some(exit.text.map(|text| Edited {
+            is_same: *text == *self.before,
             text,
         }))
     }
@@ -166,6 +200,23 @@ mod tests {
         let (editor, _) = ExternalEditor::open("value", b"text".to_vec()).unwrap();
         let mode = |name| editor.dir.path().join(name).metadata().unwrap().mode() & 0o777;
         assert_eq!((mode("."), mode("value")), (0o700, 0o600));
+    }
+
+    #[test]
+    fn the_saved_text_arrives_after_the_editor_exits() {
+        let (mut editor, _) = ExternalEditor::open("value", b"old".to_vec()).unwrap();
+        std::fs::write(editor.dir.path().join("value"), "new").unwrap();
+        assert!(editor.poll().is_none());
+        std::fs::write(editor.dir.path().join("done"), "").unwrap();
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        let edited = loop {
+            if let Some(edited) = editor.poll() {
+                break edited.unwrap();
+            }
+            assert!(std::time::Instant::now() < deadline, "the exit was not noticed");
+            std::thread::yield_now();
+        };
+        assert_eq!((&edited.text[..], edited.is_same), (&b"new"[..], false));
     }
 
     #[test]

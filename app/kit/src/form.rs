@@ -12,7 +12,7 @@ use qd_ui::{
 };
 
 use crate::{
-    Canvas, Choice, Cursor, Focus, Outcome,
+    Canvas, Cursor, Focus, Outcome,
     canvas::{indent, row_at, to_u16},
     prompt::draw_input,
 };
@@ -80,12 +80,16 @@ impl Field {
                 .then(|| format!("`{}` is required: {}", self.name, self.help)),
             FieldKind::Path => value.split(',').map(str::trim).find_map(|typed| {
                 let path = base.join(qd_os::path::expand(typed));
-                if let Err(error) = qd_os::blocking::check_responds(&path) {
-                    return Some(format!("cannot use {typed}: {error}"));
+                let is_pipe = qd_os::blocking::run(path.clone(), move || {
+                    qd_os::blocking::await_file_system(&path);
+                    Ok(path.metadata().is_ok_and(|file| file.file_type().is_fifo()))
+                });
+                match is_pipe {
+                    Ok(false) => None,
+                    // Opening a pipe without a writer would never return.
+                    Ok(true) => Some(format!("cannot use {typed}: it is a named pipe")),
+                    Err(error) => Some(format!("cannot use {typed}: {error}")),
                 }
-                // Opening a pipe without a writer would block the whole session.
-                let is_pipe = path.metadata().is_ok_and(|file| file.file_type().is_fifo());
-                is_pipe.then(|| format!("cannot use {typed}: it is a named pipe"))
             }),
             FieldKind::Choice(words) if !words.contains(&value) => Some(format!(
                 "invalid {} `{value}`: expected {}",
@@ -169,7 +173,7 @@ impl Form {
             (Key::Esc, _) | (Key::Char('c' | 'g'), Mods::CTRL) => return Outcome::Cancelled,
             (Key::Enter, _) | (Key::Char('s'), Mods::CTRL) => return self.submit(),
             (Key::Up, _) | (Key::Tab, Mods::SHIFT) => self.active = (self.active + count - 1) % count,
-            (Key::Tab, _) if self.complete() => self.error = None,
+            (Key::Tab, _) if self.complete() => {}
             (Key::Tab | Key::Down, _) => self.active = (self.active + 1) % count,
             _ => {
                 if self
@@ -211,13 +215,13 @@ impl Form {
         let typed = input.before().rsplit(',').next().unwrap_or_default().trim_start();
         let (start, names): (usize, Vec<String>) = match field.kind {
             _ if typed.is_empty() => return false,
-            FieldKind::Path if is_incomplete(&self.base.join(qd_os::path::expand(typed))) => {
-                let choices = Choice::paths(typed, &self.base);
-                (
-                    choices.first().map_or(0, |choice| choice.start),
-                    choices.into_iter().map(|choice| choice.text).collect(),
-                )
-            }
+            FieldKind::Path => match complete_path(typed, &self.base) {
+                Ok(completions) => completions,
+                Err(error) => {
+                    self.error = Some(format!("cannot complete {typed}: {error}"));
+                    return true;
+                }
+            },
             FieldKind::Choice(words) if !words.contains(&typed) => (
                 0,
                 words
@@ -238,6 +242,7 @@ impl Form {
         if names.len() > 1 {
             self.candidates = names.join("  ");
         }
+        self.error = None;
         true
     }
 
@@ -279,7 +284,13 @@ impl Form {
     }
 }
 
-/// Returns whether a path can be completed further.
-fn is_incomplete(path: &Path) -> bool {
-    qd_os::blocking::check_responds(path).is_ok() && !path.is_file()
+/// Completes a path as [`crate::paths::complete`] does. The path of a file is complete already.
+fn complete_path(typed: &str, base: &Path) -> std::io::Result<(usize, Vec<String>)> {
+    let path = base.join(qd_os::path::expand(typed));
+    let file = path.clone();
+    if qd_os::blocking::run(&path, move || Ok(file.is_file()))? {
+        return Ok((0, Vec::new()));
+    }
+    let (start, names) = crate::paths::try_complete(typed, &path);
+    Ok((start, names?))
 }

@@ -12,6 +12,7 @@ mod context;
 mod detail;
 mod editor;
 mod event;
+pub mod files;
 mod filter;
 mod form;
 pub mod format;

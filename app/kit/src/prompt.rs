@@ -56,7 +56,7 @@ impl From<Vec<Diagnostic>> for InputError {
 pub struct Choice {
     /// The byte offset from which the input is replaced, up to the caret.
     pub start: usize,
-    /// The replacement.
+    /// The replacement. If the only completion has none, its label is shown as an error.
     pub text: String,
     /// The text in the list.
     pub label: String,
@@ -74,10 +74,21 @@ impl From<Completion> for Choice {
 }
 
 impl Choice {
-    /// Returns the files that complete a path. Relative paths start at `base`.
+    /// Returns the files that complete a path. Relative paths start at `base`. For a directory that does not respond,
+    /// the only completion is the error.
     #[must_use]
     pub fn paths(text: &str, base: &Path) -> Vec<Choice> {
-        let (start, names) = crate::paths::complete(text, &base.join(qd_os::path::expand(text)));
+        let (start, names) = crate::paths::try_complete(text, &base.join(qd_os::path::expand(text)));
+        let names = match names {
+            Ok(names) => names,
+            Err(error) => {
+                return vec![Choice {
+                    start: text.len(),
+                    text: String::new(),
+                    label: format!("cannot complete the path: {error}"),
+                }];
+            }
+        };
         names
             .into_iter()
             .map(|name| Choice {
@@ -185,6 +196,12 @@ impl Prompt {
     pub fn offer(&mut self, choices: Vec<Choice>) -> Outcome {
         if choices.is_empty() {
             self.error = Some("no completions".into());
+            return Outcome::Pending;
+        }
+        if let [only] = &choices[..]
+            && only.text.is_empty()
+        {
+            self.error = Some(only.label.as_str().into());
             return Outcome::Pending;
         }
         (self.choices, self.uncompleted) = (choices, self.input.clone());

@@ -25,7 +25,8 @@ use crate::{
     row::sort,
 };
 
-const EDITOR_POLL: Duration = Duration::from_millis(250);
+/// The editor's exit is noticed within two of these intervals.
+const EDITOR_POLL: Duration = Duration::from_millis(125);
 
 /// The tab, row key and visible detail section.
 type Selection = (usize, Option<String>, Option<usize>);
