@@ -76,8 +76,11 @@ fn redirected_logs(shell: &Process) -> Vec<String> {
         }
     });
     let paths = paths.map(|path: PathBuf| path.display().to_string());
+    let may_be_file = |path: &Path| {
+        qd_os::remote::check(path).is_err() || qd_root::files::metadata(path).is_ok_and(|info| info.is_file)
+    };
     paths
-        .filter(|path| is_log_name(path) && qd_root::files::metadata(Path::new(path)).is_ok_and(|info| info.is_file))
+        .filter(|path| is_log_name(path) && may_be_file(Path::new(path)))
         .collect()
 }
 

@@ -29,7 +29,8 @@ fn list() -> Vec<Task> {
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = DirEntry> + use<> {
-    std::fs::read_dir(dir).into_iter().flatten().flatten().take(MAX_ENTRIES)
+    let listing = qd_os::remote::check(dir).and_then(|()| std::fs::read_dir(dir));
+    listing.into_iter().flatten().flatten().take(MAX_ENTRIES)
 }
 
 /// Returns a task for each current log in `dir` and its subdirectories.

@@ -150,6 +150,9 @@ pub fn is_log_name(path: &str) -> bool {
 /// Returns whether the file starts with binary data. One that was truncated while open starts with NULs alone.
 fn is_binary(dir: &ProcessDir, file: &OpenFile) -> bool {
     use rustix::fs::{Mode, OFlags};
+    if qd_os::remote::check(&dir.path(&format!("fd/{}", file.fd))).is_err() {
+        return false;
+    }
     // The descriptor may refer to a pipe or terminal by now.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let opened = rustix::fs::open(dir.path(&format!("fd/{}", file.fd)), flags, Mode::empty()).map(File::from);

@@ -60,6 +60,8 @@ struct Listing {
     empty_files: Vec<PathBuf>,
     /// A message for each skipped entry.
     skipped: Vec<String>,
+    /// Whether an entry was skipped because its mount does not respond.
+    has_hung_entry: bool,
 }
 
 impl Listing {
@@ -89,9 +91,14 @@ fn list(path: &Path, view: &Shared) -> Result<Listing> {
     let (mut listing, mut found) = (Listing::default(), Vec::new());
     for name in files::list(path).map_err(failed)? {
         let (path, name) = (path.join(&name), name.to_string_lossy().into_owned());
-        let reason = match files::metadata(&path) {
-            _ if name.starts_with('.') => continue,
-            Err(error) => error.to_string(),
+        if name.starts_with('.') {
+            continue;
+        }
+        let reason = match view.check_path(&path).and_then(|()| files::metadata(&path)) {
+            Err(error) => {
+                listing.has_hung_entry |= error.kind() == std::io::ErrorKind::TimedOut;
+                error.to_string()
+            }
             Ok(meta) if meta.is_dir => "is a directory".to_owned(),
             Ok(meta) if !meta.is_file => "not a regular file".to_owned(),
             Ok(meta) if meta.len == 0 => {
@@ -188,7 +195,7 @@ impl Directory {
             }
         }
         let awaits_files = view.is_for_following && listing.skipped.is_empty();
-        if ids.is_empty() && !awaits_files {
+        if ids.is_empty() && !awaits_files && (view.is_for_queries || !listing.has_hung_entry) {
             return Err(first_error.unwrap_or_else(|| Error::EmptyDirectory(path.to_owned())));
         }
         if !view.is_for_queries {
@@ -234,7 +241,7 @@ impl Directory {
     /// Opens new files. An unchanged directory costs one `stat`, plus one per second for each empty file or copy.
     pub(crate) fn poll(&mut self, view: &Arc<Shared>) {
         let now = Instant::now();
-        if now < self.next_listing {
+        if now < self.next_listing || view.check_path(&self.path).is_err() {
             return;
         }
         // A missing or unreadable directory may come back.
@@ -263,12 +270,13 @@ impl Directory {
             self.has_overflowed = true;
         }
         // A later file may get both the name and the inode of a deleted one.
-        self.seen
-            .retain(|(path, known)| files::metadata(path).is_ok_and(|meta| identity(&meta) == *known));
+        self.seen.retain(|(path, known)| {
+            view.check_path(path).is_err() || files::metadata(path).is_ok_and(|meta| identity(&meta) == *known)
+        });
         self.undecided = listing.empty_files.into_iter().map(|path| (path, 0)).collect();
         // A second change within the timestamp resolution would be missed, so a recent change is listed again.
         let settled = changed.elapsed().is_ok_and(|age| age.as_millis() > 100);
-        self.changed = settled.then_some(changed);
+        self.changed = (settled && !listing.has_hung_entry).then_some(changed);
         let sources = view.sources();
         let current = sources
             .iter()

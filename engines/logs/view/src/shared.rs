@@ -67,6 +67,8 @@ pub(crate) struct Shared {
     set: ArcSwap<FilterSet>,
     search: ArcSwapOption<Matcher>,
     preview: ArcSwapOption<Preview>,
+    /// The mounts that did not respond when a source or a directory was checked.
+    pub(crate) hung_mounts: Mutex<Vec<qd_os::remote::RemoteMount>>,
     /// Directories watched for new files.
     pub(crate) directories: Mutex<Vec<Directory>>,
     /// The fingerprints of the sources that were closed last.
@@ -124,6 +126,7 @@ impl Shared {
             set: ArcSwap::default(),
             search: ArcSwapOption::empty(),
             preview: ArcSwapOption::empty(),
+            hung_mounts: Mutex::default(),
             directories: Mutex::default(),
             closed: Mutex::default(),
             released: Mutex::default(),
@@ -239,7 +242,7 @@ impl Shared {
         if let Some(found) = self.cache.lock().get(key, index.len) {
             return Ok(found);
         }
-        let lines = Arc::new(source.load(index, block)?);
+        let lines = Arc::new(self.load(source, index, block)?);
         self.cache.lock().put(key, Arc::clone(&lines), self.options.cache);
         Ok(lines)
     }

@@ -158,9 +158,12 @@ impl Shared {
     pub(crate) fn follow_rotation(self: &Arc<Self>, old: &Source) {
         let Some(path) = old.path() else { return };
         if !self.is_for_following {
+            // The files are checked before the lock is taken, since they may hang.
+            let mut deleted = Vec::clone(&self.sources.load());
+            deleted.retain(|source| source.name == old.name && source.is_deleted());
             let _edit = self.edit.lock();
             let mut list = Vec::clone(&self.sources.load());
-            let has_path = |source: &Arc<Source>| source.name == old.name && source.is_deleted();
+            let has_path = |source: &Arc<Source>| deleted.iter().any(|other| other.id == source.id);
             if list.iter().filter(|source| has_path(source)).count() > MAX_ROTATED_FILES
                 && let Some(oldest) = list.iter().position(has_path)
             {

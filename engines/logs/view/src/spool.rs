@@ -85,6 +85,7 @@ impl Spool {
         let file = match self.file.get() {
             Some(file) => file,
             None => {
+                qd_os::remote::check(&self.dir)?;
                 let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
                 let fd = rustix::fs::open(&self.dir, flags, Mode::RUSR | Mode::WUSR)?;
                 self.file.get_or_init(|| fd.into())

@@ -58,6 +58,8 @@ enum Backing {
 pub(crate) struct Store {
     pub path: PathBuf,
     backing: Backing,
+    /// The remote mount of a file that is read in place.
+    pub mount: Option<qd_os::remote::RemoteMount>,
     pub identity: Identity,
     pub origin: std::sync::OnceLock<Arc<crate::program::origin::Origin>>,
     /// When the file was last changed, in nanoseconds since 1970; [`STREAM`] for a stream.
@@ -71,6 +73,11 @@ impl Drop for Store {
     fn drop(&mut self) {
         if let Some(spill) = &self.spill {
             spill.stop.store(true, Ordering::Relaxed);
+        }
+        // Even closing a file waits for its FUSE daemon.
+        if self.mount.is_some() && crate::hung::must_not_block() {
+            let file = std::mem::replace(&mut self.backing, Backing::Spool(Arc::new(Spool::new(&self.path))));
+            let _closed_here_without_a_thread = std::thread::Builder::new().spawn(move || drop(file));
         }
     }
 }
@@ -132,6 +139,7 @@ impl Store {
             len: AtomicU64::new(holes.measure(&file, meta.len())),
             holes,
             backing: Backing::File(file),
+            mount: qd_os::remote::RemoteMount::containing(path),
             identity,
             origin: Default::default(),
             modified: AtomicI64::new(modified(&meta)),
@@ -161,6 +169,7 @@ impl Store {
         let store = Arc::new(Store {
             path: path.to_owned(),
             backing: Backing::Spool(Arc::clone(&writer)),
+            mount: None,
             identity,
             origin: Default::default(),
             modified: AtomicI64::new(modified),

@@ -304,6 +304,9 @@ fn follow(view: &Arc<Shared>) {
 pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
     let (sources, mut changed, mut woken) = (view.sources(), false, Instant::now());
     for source in sources.iter().take_while(|_| !view.stopped()) {
+        if !view.is_responding(source) {
+            continue;
+        }
         let before = source.index().revision;
         changed |= source.grow();
         if source.index().revision != before {
@@ -324,6 +327,7 @@ pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
         }
     }
     drop(sources);
+    changed |= view.poll_hung_mounts();
     changed |= view.poll_directories();
     if changed {
         view.wake_workers();

@@ -316,8 +316,11 @@ impl LogView {
             Action::StopJob => self.stop_job(cx),
             Action::Reopen => {
                 self.look_up_service()?;
+                self.look_up_skipped_system_logs()?;
                 self.reopen(cx)?;
-                cx.info("reopened");
+                if self.opening.is_none() {
+                    cx.info("reopened");
+                }
             }
             Action::Edit => self.open_editor(cx)?,
             Action::Shell => self.open_shell(cx),
@@ -325,11 +328,7 @@ impl LogView {
             Action::HideByField => self.choose(FilterKind::Out, cx)?,
             Action::Remove => match cx.selected().cloned() {
                 Some(Item::Filter { id, .. }) => self.change(|view| view.logs.remove_filter(id))?,
-                Some(Item::Source(id)) => {
-                    self.logs.remove(id)?;
-                    self.follower = None;
-                    self.invalidate();
-                }
+                Some(Item::Source(id)) => self.remove_source(id)?,
                 Some(Item::SavedView(name)) => cx.confirm(
                     Confirm::new(format!("Delete the saved view {name}?")),
                     Action::DeleteSavedView(name),

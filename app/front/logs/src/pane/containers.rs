@@ -35,7 +35,7 @@ pub(super) fn through_api(fronts: Fronts, location: &str) -> String {
 }
 
 /// Opens a location, unless it has none of these schemes. Returns the source's ID and label.
-pub(super) fn open(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<Option<(u32, String)>> {
+pub(super) fn open(view: &View, location: &str, feeds: &Feeds) -> Fallible<Option<(u32, String)>> {
     let Some((scheme, rest)) = location.split_once("://") else {
         return Ok(None);
     };
@@ -62,7 +62,7 @@ pub(super) fn open(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<O
     };
     let (_runtime, label) = (feeds.context.runtime.enter(), log.label.clone());
     let (id, copy) = add_source(view, scheme, log)?;
-    feeds.tasks.spawn(copy);
+    feeds.tasks.lock().spawn(copy);
     Ok(Some((id, label)))
 }
 

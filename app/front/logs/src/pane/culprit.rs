@@ -7,8 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use qd_core::Wake;
 use qd_logs_view::is_location;
 use qd_mux::PaneSpec;
+use qd_os::{blocking::BlockingCall, remote::RemoteMount};
 use qd_pane::{
     OpenContext, Refused,
     culprit_log::{CulpritLog, LogTarget, Subscription},
@@ -30,6 +32,10 @@ pub(super) struct Follower {
     target: Arc<LogTarget>,
     /// The locations to show without a culprit.
     home: Vec<String>,
+    /// The mount points that did not respond while `home` was searched.
+    skipped_mounts: Vec<PathBuf>,
+    /// The running search for a new `home` and its `skipped_mounts`.
+    home_search: Option<BlockingCall<(Vec<String>, Vec<PathBuf>)>>,
     /// Whether `home` was named in the options.
     is_home_named: bool,
     /// The directory of the sessions' own logs, which are never shown.
@@ -39,6 +45,15 @@ pub(super) struct Follower {
     /// The filter that came with the shown log.
     filter: String,
     pub(super) is_focused: bool,
+}
+
+/// The log that a follower switches to.
+struct Switch {
+    owner: String,
+    locations: Vec<String>,
+    filter: String,
+    /// The reason why this is not the selected culprit's log.
+    problem: Option<String>,
 }
 
 /// Returns whether a pane's options make it follow the findings. Fails if `follow` has another value.
@@ -58,6 +73,25 @@ pub(crate) fn system_locations() -> Vec<String> {
     }
 }
 
+/// Returns the mount points that [`system_locations`] has left out of these locations, because they do not respond.
+fn skipped_mounts(locations: &[String]) -> Vec<PathBuf> {
+    if locations.iter().any(|location| is_location(location)) {
+        return Vec::new();
+    }
+    let mounts = candidates(Path::new("/var/log")).filter_map(|path| RemoteMount::containing(&path));
+    let hung = mounts.filter(|mount| mount.check().is_err());
+    hung.map(|mount| mount.point().to_owned()).collect()
+}
+
+fn responds(path: &Path) -> bool {
+    qd_os::remote::check(path).is_ok()
+}
+
+/// Returns the entries of a directory, and of those of its subdirectories that respond.
+fn candidates(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(directory).flat_map(|path| responds(&path).then(|| entries(&path)).into_iter().flatten().chain([path]))
+}
+
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let all = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let paths = all.take(MAX_DIRECTORY_ENTRIES).map(|entry| entry.path());
@@ -71,7 +105,7 @@ fn file_name(path: &Path) -> &str {
 /// Returns the syslog file of a directory. Without one, returns the most recently written logs in it and one level
 /// below, apart from access logs, whose requests would drown the rest.
 fn current_logs(directory: &Path) -> Vec<String> {
-    let paths = entries(directory).flat_map(|path| entries(&path).chain([path]));
+    let paths = candidates(directory).filter(|path| responds(path));
     let current = |path: PathBuf| {
         let name = file_name(&path);
         let is_syslog = SYSLOG_NAMES.contains(&name) && path.parent() == Some(directory);
@@ -99,8 +133,12 @@ impl Follower {
         home: &[String],
         has_system_log: bool,
     ) -> Result<Self, Refused> {
+        let is_home_named = !sources::locations(spec).is_empty();
+        let is_searched = !is_home_named && context.replay.is_none();
         Ok(Self {
-            is_home_named: !sources::locations(spec).is_empty(),
+            is_home_named,
+            skipped_mounts: if is_searched { skipped_mounts(home) } else { Vec::new() },
+            home_search: None,
             own_logs: context
                 .session
                 .log
@@ -126,52 +164,92 @@ impl Follower {
         !filter.is_empty() && filter != self.filter
     }
 
-    /// Finds the machine's logs again, and has the target opened again, after the user's access has changed.
-    pub(super) fn reset(&mut self) {
-        if !self.is_home_named {
-            self.home = system_locations();
-            self.subscription = self.subscription.renew(!self.home.is_empty());
+    /// Returns the mount points whose logs are missing from the shown locations.
+    pub(super) fn hung_mounts(&self, shown: &[String]) -> Vec<PathBuf> {
+        if shown == self.home {
+            self.skipped_mounts.clone()
+        } else {
+            Vec::new()
         }
+    }
+
+    /// Starts to find the machine's logs again, and has the target opened again, after the user's access has changed.
+    pub(super) fn reset(&mut self, wake: &Wake) -> std::io::Result<()> {
         self.target = Arc::default();
+        if !self.is_home_named {
+            let search = || {
+                let locations = system_locations();
+                let skipped = skipped_mounts(&locations);
+                (locations, skipped)
+            };
+            let wake = Arc::clone(wake);
+            self.home_search = Some(BlockingCall::start(search, move |_| wake())?);
+        }
+        Ok(())
+    }
+
+    fn poll_home_search(&mut self) {
+        if let Some(found) = self.home_search.as_ref().and_then(BlockingCall::try_take) {
+            (self.home, self.skipped_mounts) = found;
+            self.subscription = self.subscription.renew(!self.home.is_empty());
+            (self.home_search, self.target) = (None, Arc::default());
+        }
+    }
+
+    fn switch_home(&self, problem: Option<String>) -> Switch {
+        Switch {
+            owner: HOME_OWNER.to_owned(),
+            locations: self.home.clone(),
+            filter: String::new(),
+            problem,
+        }
     }
 }
 
 impl LogView {
+    /// Searches for the machine's logs again if a mount did not respond the last time.
+    pub(super) fn look_up_skipped_system_logs(&mut self) -> Fallible {
+        match &mut self.follower {
+            Some(follower) if !follower.skipped_mounts.is_empty() => Ok(follower.reset(&self.wake)?),
+            _ => Ok(()),
+        }
+    }
+
     /// Switches to the host pane's target if that has changed, unless the user is working with the shown log.
     pub(super) fn follow_culprit(&mut self, cx: &mut Context) {
-        let Some(follower) = &self.follower else { return };
+        self.follower.iter_mut().for_each(Follower::poll_home_search);
+        let Some(follower) = self.follower.as_ref().filter(|_| self.opening.is_none()) else {
+            return;
+        };
         let target = follower.subscription.target();
         if Arc::ptr_eq(&target, &follower.target) || self.is_in_use(follower, cx) {
             return;
         }
-        let has_system_log = follower.subscription.has_system_log;
-        let home = (HOME_OWNER, follower.home.clone(), None);
-        let (owner, locations, filter) = match &*target {
-            LogTarget::Service(..) if has_system_log => home.clone(),
+        let switch = match &*target {
+            LogTarget::Service(..) if follower.subscription.has_system_log => follower.switch_home(None),
             LogTarget::Culprit(name, spec) | LogTarget::Service(name, spec) => {
                 // `docker logs` would copy the whole history, and the daemon's API is asked only for its end.
                 let through_api = |location: &String| containers::through_api(self.feeds.context.fronts, location);
                 let mut locations = Vec::from_iter(sources::locations(spec).iter().map(through_api));
                 locations.retain(|location| Path::new(location).parent() != follower.own_logs.as_deref());
                 if locations.is_empty() {
-                    home.clone()
+                    follower.switch_home(None)
                 } else {
-                    (name.as_str(), locations, option(spec, "filter"))
+                    Switch {
+                        owner: name.clone(),
+                        locations,
+                        filter: option(spec, "filter").unwrap_or_default().to_owned(),
+                        problem: None,
+                    }
                 }
             }
-            _ => home.clone(),
+            LogTarget::Hidden(reason) => follower.switch_home(Some(reason.clone())),
+            _ => follower.switch_home(None),
         };
-        if let Err(error) = self.switch_to(owner, locations, filter, cx) {
-            // The previous culprit's log would pass for that of the selected one.
-            show_error(self.switch_to(home.0, home.1, None, cx).and(Err(error)), cx);
-        } else if let LogTarget::Hidden(reason) = &*target {
-            show_error(Err(reason.as_str().into()), cx);
-        } else {
-            cx.clear_message();
-        }
         if let Some(follower) = &mut self.follower {
             follower.target = target;
         }
+        show_error(self.switch_to(switch, cx), cx);
     }
 
     /// Returns whether the pane has opened the shown log by itself, and no user has turned to it.
@@ -187,30 +265,47 @@ impl LogView {
         is_narrowed || self.job.is_some() || cx.has_dialog() || cx.time().is_some() || follower.is_focused && is_reading
     }
 
-    /// Replaces the sources and the filter. On failure, the previous sources stay open.
-    fn switch_to(&mut self, owner: &str, locations: Vec<String>, filter: Option<&str>, cx: &mut Context) -> Fallible {
-        if locations != self.locations {
-            for path in locations.iter().filter(|location| !is_location(location)) {
-                qd_os::blocking::check_responds(path).map_err(|error| format!("cannot open {path}: {error}"))?;
-            }
-            let is_culprit = |follower: &Follower| locations != follower.home && !follower.is_focused;
-            self.feeds.context.limits_journals = self.follower.as_ref().is_some_and(is_culprit);
-            let previous = std::mem::replace(&mut self.locations, locations);
-            if let Err(error) = self.reopen(cx) {
-                self.locations = previous;
-                return Err(error);
-            }
-            self.layout.clear_columns();
-            cx.close_detail();
+    /// Replaces the sources and the filter, once the sources are open.
+    fn switch_to(&mut self, switch: Switch, cx: &mut Context) -> Fallible {
+        if switch.locations == self.locations {
+            return self.finish_switch(switch, cx);
         }
-        if self.filter_text() != filter.unwrap_or_default() {
-            self.replace_filters(filter.unwrap_or_default())?;
+        let is_culprit = |follower: &Follower| switch.locations != follower.home && !follower.is_focused;
+        self.feeds.context.limits_journals = self.follower.as_ref().is_some_and(is_culprit);
+        self.start_opening_view(switch.locations.clone(), move |view, opened, cx| {
+            let Some(follower) = &view.follower else { return Ok(()) };
+            if view.is_in_use(follower, cx) {
+                // The user has turned to the previous log meanwhile, so the target is handled again later.
+                view.follower.iter_mut().for_each(|follower| follower.target = Arc::default());
+                return Ok(());
+            }
+            let (logs, feeds) = match opened {
+                Ok(opened) => opened,
+                Err(error) if switch.locations == follower.home => return Err(error),
+                // The previous culprit's log would pass for that of the selected one.
+                Err(error) => {
+                    let home = follower.switch_home(Some(error.to_string()));
+                    return view.switch_to(home, cx);
+                }
+            };
+            view.locations.clone_from(&switch.locations);
+            view.replace_logs(logs, feeds)?;
+            view.layout.clear_columns();
+            cx.close_detail();
+            view.finish_switch(switch, cx)
+        })
+    }
+
+    fn finish_switch(&mut self, switch: Switch, cx: &mut Context) -> Fallible {
+        if self.filter_text() != switch.filter {
+            self.replace_filters(&switch.filter)?;
         }
         let filter = self.filter_text();
         if let Some(follower) = &mut self.follower {
-            (follower.owner, follower.filter) = (owner.to_owned(), filter);
+            (follower.owner, follower.filter) = (switch.owner, filter);
         }
-        Ok(())
+        cx.clear_message();
+        switch.problem.map_or(Ok(()), |problem| Err(problem.into()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Draws the lines. Their text reaches the screen only through `sanitize`.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, io::ErrorKind, time::Duration};
 
 use qd_core::Severity;
 use qd_frame::{ColorDepth, Style};
@@ -28,6 +28,8 @@ use crate::layout::{Printable, Run, Text, Tone, from_column, source_color, wrap}
 
 /// A narrower pane shows only its status and title.
 const MIN_WIDTH: u16 = 18;
+/// The pause before lines whose read timed out are requested again.
+const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_COLUMN_WIDTH: usize = 40;
 /// The bytes of a value that are read to fill its column.
 const MAX_CELL_BYTES: usize = 1024;
@@ -130,6 +132,9 @@ impl LogView {
             Ok(screen) => screen,
             Err(error) => {
                 canvas.paragraph(lines, &plain(&error.to_string()), Role::TextError);
+                if matches!(&error, qd_logs_view::Error::Io { error, .. } if error.kind() == ErrorKind::TimedOut) {
+                    cx.redraw_in(READ_RETRY_DELAY);
+                }
                 return;
             }
         };

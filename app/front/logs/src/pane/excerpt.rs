@@ -51,25 +51,28 @@ impl ExcerptState {
 }
 
 impl LogView {
-    fn reopen_whole(&mut self, cx: &mut Context) -> Fallible {
+    fn reopen_whole(&mut self) -> Fallible {
         self.feeds.context.limits_journals = false;
-        self.reopen(cx)
+        self.start_reopening()
     }
 
     /// Switches between a culprit's log and its excerpt.
-    pub(super) fn limit_unattended_log(&mut self, cx: &mut Context) -> Fallible {
+    pub(super) fn limit_unattended_log(&mut self, cx: &Context) -> Fallible {
+        if self.opening.is_some() {
+            return Ok(());
+        }
         let is_unattended = self.shows_unattended_culprit(cx);
         if self.excerpt.taken.is_some() {
             // If the files cannot be opened again, the excerpt stays with its label until the next visit.
             let was_attended = std::mem::replace(&mut self.excerpt.is_attended, !is_unattended);
             let is_new_visit = !is_unattended && !was_attended;
-            return if is_new_visit { self.reopen_whole(cx) } else { Ok(()) };
+            return if is_new_visit { self.reopen_whole() } else { Ok(()) };
         }
         if !is_unattended {
             self.excerpt.lengths = None;
             // Reopening would cancel a job.
             let lacks_history = self.feeds.context.limits_journals && self.logs.has_cut_journal() && self.job.is_none();
-            return if lacks_history { self.reopen_whole(cx) } else { Ok(()) };
+            return if lacks_history { self.reopen_whole() } else { Ok(()) };
         }
         let snapshot = self.snapshot();
         if !self.excerpt.is_costly(&snapshot, Instant::now(), now().at) {
@@ -85,7 +88,7 @@ impl LogView {
         let id = logs.add_reader(&name, Box::new(Cursor::new(text)))?;
         let label = self.feeds.labels.lock().values().next().cloned();
         feeds.labels.lock().extend(label.map(|label| (id, label)));
-        let replaced = self.replace_logs(logs, feeds, cx);
+        let replaced = self.replace_logs(logs, feeds);
         self.publisher.stop();
         self.excerpt.taken = Some(now().at);
         replaced

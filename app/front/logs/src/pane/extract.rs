@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use qd_kit::ActionSpec;
 use qd_logs_view::{Extractor, plain};
 use qd_mux::PaneSpec;
-use qd_os::atomic::{self, Fsync};
 
 use super::{Context, Fallible, LogView, actions::Action, prompt::Input, show_error, sources};
 
@@ -84,7 +83,16 @@ impl LogView {
 
     fn apply_extractors(&mut self, extractors: Vec<Extractor>, cx: &mut Context) {
         let fields = field_list(&extractors);
-        self.logs.set_extractors(extractors);
+        // This waits for a running check of each file.
+        let logs = self.logs.clone();
+        let first_source = self.snapshot().sources.first().map(|source| source.name.clone());
+        let applied = qd_os::blocking::run(first_source.unwrap_or_else(|| "logs".to_owned()), move || {
+            logs.set_extractors(extractors);
+            Ok(())
+        });
+        if let Err(error) = applied {
+            return cx.error(format!("cannot apply the change to all logs: {error}"));
+        }
         self.patterns.reset();
         self.histogram.iter_mut().for_each(|histogram| histogram.invalidate());
         self.invalidate();
@@ -101,10 +109,13 @@ impl LogView {
 
     fn stored_patterns(&self) -> Fallible<StoredPatterns> {
         let path = self.patterns_file();
-        if !path.exists() {
-            return Ok(Vec::new());
-        }
-        let stored = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let file = path.clone();
+        let stored = qd_os::blocking::run(&self.state_dir, move || {
+            if !file.exists() {
+                return Ok(Vec::new());
+            }
+            Ok(serde_json::from_slice(&std::fs::read(&file)?)?)
+        });
         stored.map_err(|error| format!("cannot read {}: {error}", path.display()).into())
     }
 
@@ -123,8 +134,7 @@ impl LogView {
         let patterns = Vec::from_iter(own.iter().map(|it| it.as_str().to_owned()));
         stored.extend((!patterns.is_empty()).then(|| (self.extract_key.clone(), patterns)));
         let bytes = serde_json::to_vec(&stored[stored.len().saturating_sub(MAX_STORED_PANES)..])?;
-        qd_os::private::create_dir_all(&self.state_dir)
-            .and_then(|()| atomic::write(&path, atomic::unique_path(&path), &bytes, Fsync::File))
+        super::saved_views::write_state_file(&path, bytes)
             .map_err(|error| format!("cannot write {}: {error}", path.display()).into())
     }
 }

@@ -37,6 +37,7 @@ impl Haystack for LogFile {
     }
 
     fn open(&self, at: u64) -> io::Result<Box<dyn Read + Send>> {
+        qd_os::remote::check(&self.path)?;
         let mut file = File::open(&self.path)?;
         if sparse::next_hole(&file, 0)?.is_some() {
             // NULs would end the search. Offsets then count the text without them.
@@ -74,12 +75,15 @@ impl OpenLogs {
         let state = s.sources.iter().find(|s| s.id == source)?;
         let id = qd_pane::part_id(self.pane, source);
         let path = PathBuf::from(&state.name);
-        if is_plain(&path) {
+        // The search reports a file that does not respond when it opens it.
+        let is_path = !state.name.contains("://");
+        if is_path && (qd_os::remote::check(&path).is_err() || is_plain(&path)) {
             return Some(Arc::new(LogFile { id, path }));
         }
-        let mut read = self.read.lock();
-        let text = read.entry(source).or_insert_with(|| self.text(source, id));
-        Some(Arc::new(text.clone()))
+        // The session's thread takes this lock too, so it is not held while the text is read.
+        let cached = self.read.lock().get(&source).cloned();
+        let text = cached.unwrap_or_else(|| self.text(source, id));
+        Some(Arc::new(self.read.lock().entry(source).or_insert(text).clone()))
     }
 
     /// Reads the rows of a source through the view.

@@ -14,9 +14,11 @@ use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_kit::{
     Confirm, PaneEvent,
+    files::write_with_timeout,
     format::{grouped, plural},
 };
 use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pos, SourceState, SqlLimits, Table, Target, plain};
+use qd_os::remote::RemoteMount;
 
 use super::{
     Context, Fallible, LogView, NO_LINE,
@@ -154,7 +156,23 @@ fn export_format(path: &Path) -> ExportFormat {
 }
 
 fn create_private(path: &Path) -> io::Result<File> {
-    qd_os::private::options().write(true).create_new(true).open(path)
+    let file = path.to_owned();
+    write_with_timeout(path, move || qd_os::private::options().write(true).create_new(true).open(file))
+}
+
+/// Moves a complete export to its path. A failed one is removed.
+fn finish_export(result: Result<u64, Error>, output: &Path, path: &Path) -> Result<u64, String> {
+    let result = match result {
+        Ok(lines) if output == path => return Ok(lines),
+        result => result.map_err(io::Error::other),
+    };
+    let (from, to) = (output.to_owned(), path.to_owned());
+    let finish = move || {
+        let renamed = result.and_then(|lines| fs::rename(&from, to).map(|()| lines));
+        Ok(renamed.inspect_err(|_| drop(fs::remove_file(&from))))
+    };
+    let finished = write_with_timeout(path, finish).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    finished.map_err(|error| format!("nothing was written: {error}"))
 }
 
 impl LogView {
@@ -239,7 +257,11 @@ impl LogView {
 
     pub(super) fn stop_job(&mut self, cx: &mut Context) {
         if let Some(RunningJob::Export { output, .. }) = &self.job.take() {
-            let _ = fs::remove_file(output);
+            let file = output.clone();
+            let removed = qd_os::blocking::run(output, move || Ok(fs::remove_file(file)));
+            if let Err(error) = removed {
+                return cx.error(format!("stopped, but {} may remain: {error}", output.display()));
+            }
         }
         cx.info("stopped");
     }
@@ -276,17 +298,7 @@ impl LogView {
                 output,
                 redacted,
             } if let Some(result) = job.poll() => {
-                let finish = |lines| {
-                    if output == path {
-                        Ok(lines)
-                    } else {
-                        fs::rename(output, path).map(|()| lines)
-                    }
-                };
-                let lines = result.map_err(io::Error::other).and_then(finish).map_err(|error| {
-                    let _ = fs::remove_file(output);
-                    format!("nothing was written: {error}")
-                })?;
+                let lines = finish_export(result, output, path)?;
                 // The path comes last, since a long one may be cut.
                 let redacted = qd_redact::summary(redacted.load(Ordering::Relaxed));
                 let (lines, path) = (grouped(lines), path.display());
@@ -345,11 +357,16 @@ impl LogView {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                 Err(format!("cannot create {}: {error}", path.display()).into())
             }
-            Err(_) if path.is_dir() => Err(format!("{} is a directory", path.display()).into()),
-            Err(_) if !path.is_file() || path.is_symlink() => {
-                Err(format!("cannot replace {}: not a regular file", path.display()).into())
-            }
             Err(_) => {
+                let file = path.clone();
+                let inspect = move || Ok((file.is_dir(), file.is_file() && !file.is_symlink()));
+                let (is_dir, is_regular) = qd_os::blocking::run(&path, inspect)
+                    .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+                if is_dir {
+                    return Err(format!("{} is a directory", path.display()).into());
+                } else if !is_regular {
+                    return Err(format!("cannot replace {}: not a regular file", path.display()).into());
+                }
                 let question = format!("Replace the existing file {}?", path.display());
                 cx.confirm(Confirm::new(question), Action::Overwrite(path));
                 Ok(())
@@ -366,10 +383,16 @@ impl LogView {
     }
 
     fn check_not_source(&self, path: &Path) -> Fallible {
-        qd_os::blocking::check_responds(path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        let Ok(real) = path.canonicalize() else { return Ok(()) };
-        let is_same = |source: &SourceState| Path::new(&source.name).canonicalize().is_ok_and(|other| other == real);
-        if self.snapshot().sources.iter().any(is_same) {
+        let (file, snapshot) = (path.to_owned(), self.snapshot());
+        let is_source = move || {
+            let Ok(real) = file.canonicalize() else { return Ok(false) };
+            // A source on another mount is another file, and that mount may hang.
+            let mount = RemoteMount::containing(&real);
+            let sources = snapshot.sources.iter().map(|source| Path::new(&source.name));
+            let mut nearby = sources.filter(|source| RemoteMount::containing(source) == mount);
+            Ok(nearby.any(|source| source.canonicalize().is_ok_and(|other| other == real)))
+        };
+        if qd_os::blocking::run(path, is_source).map_err(|error| format!("cannot write {}: {error}", path.display()))? {
             return Err("cannot export to one of the open logs".into());
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Bookmarks, tags and comments, which are stored on disk.
 
-use std::{sync::Arc, thread::JoinHandle};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use qd_logs_view::{Mark, Marks, Pos, Row};
@@ -12,8 +12,8 @@ const NOT_IN_FILE: &str = "only lines of files can have bookmarks, tags and comm
 #[derive(Default)]
 pub(super) struct MarkStore {
     pub(super) all: Marks,
-    /// Returns whether the save succeeded.
-    saver: Option<JoinHandle<bool>>,
+    /// Whether the last save succeeded, once it has finished.
+    is_saved: Option<Arc<OnceLock<bool>>>,
     save_error: Arc<Mutex<Option<String>>>,
 }
 
@@ -27,10 +27,22 @@ impl MarkStore {
 
 impl LogView {
     pub(super) fn load_marks(&mut self, cx: &mut Context) {
-        match Marks::load(&self.state_dir) {
-            Ok(marks) => self.marks.all = marks,
-            Err(error) => cx.error(error.to_string()),
+        super::show_error(self.reload_marks(), cx);
+    }
+
+    /// Reads the file, which other panes use too, after the last save. If that failed, the unsaved marks are kept.
+    fn reload_marks(&mut self) -> Fallible {
+        let (dir, is_saved) = (self.state_dir.clone(), self.marks.is_saved.clone());
+        let load = move || {
+            let has_unsaved_marks = is_saved.is_some_and(|is_saved| !is_saved.wait());
+            Ok((!has_unsaved_marks).then(|| Marks::load(&dir)))
+        };
+        let loaded = qd_os::blocking::run(&self.state_dir, load)
+            .map_err(|error| format!("cannot read the marks in {}: {error}", self.state_dir.display()))?;
+        if let Some(marks) = loaded {
+            self.marks.all = marks?;
         }
+        Ok(())
     }
 
     pub(super) fn mark_of(&self, row: &Row) -> Option<&Mark> {
@@ -51,11 +63,7 @@ impl LogView {
     fn edit_marks(&mut self, rows: &[Row], change: impl Fn(&mut Mark)) -> Fallible {
         let key = |row: &Row| Ok(self.logs.mark_key(row.pos)?.ok_or(NOT_IN_FILE)?);
         let keys = rows.iter().map(key).collect::<Fallible<Vec<_>>>()?;
-        // Other panes use the same file, so it is reloaded. After a failed save that would lose the unsaved marks.
-        let saver = self.marks.saver.take();
-        if saver.is_none_or(|saver| saver.join().unwrap_or(false)) {
-            self.marks.all = Marks::load(&self.state_dir)?;
-        }
+        self.reload_marks()?;
         for (key, row) in keys.into_iter().zip(rows) {
             if !self.marks.all.edit(key, &row.text(), &change) {
                 return Err("too many marks".into());
@@ -64,13 +72,18 @@ impl LogView {
         self.invalidate();
         let marks = self.marks.all.clone();
         let (save_error, wake) = (Arc::clone(&self.marks.save_error), Arc::clone(&self.wake));
+        let is_saved = Arc::new(OnceLock::new());
+        let outcome = Arc::clone(&is_saved);
         let save = move || {
-            let Err(error) = marks.save() else { return true };
-            *save_error.lock() = Some(error.to_string());
-            wake();
-            false
+            let result = marks.save();
+            outcome.get_or_init(|| result.is_ok());
+            if let Err(error) = result {
+                *save_error.lock() = Some(error.to_string());
+                wake();
+            }
         };
-        self.marks.saver = Some(std::thread::Builder::new().name("logs-marks".to_owned()).spawn(save)?);
+        std::thread::Builder::new().name("logs-marks".to_owned()).spawn(save)?;
+        self.marks.is_saved = Some(is_saved);
         Ok(())
     }
 

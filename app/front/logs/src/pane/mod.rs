@@ -18,6 +18,7 @@ mod histogram;
 mod jobs;
 mod marks;
 mod navigate;
+mod opening;
 mod options;
 mod panels;
 mod pattern_scan;
@@ -108,6 +109,7 @@ struct LogView {
     /// Identifies the pane's stored extractors.
     extract_key: String,
     feeds: sources::Feeds,
+    opening: Option<opening::Opening>,
     /// The link to the host pane's selection, until the user chooses a source.
     follower: Option<culprit::Follower>,
     /// Whether the lines come from a recording.
@@ -202,6 +204,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         options,
         extract_key: extract::storage_key(spec),
         feeds,
+        opening: None,
         publisher: publish::Publisher::start(&logs, context.outlet, context.runtime),
         wake: Arc::clone(&context.wake),
         wake_guard: logs.published().on_change(Arc::clone(&context.wake)),

@@ -5,9 +5,11 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use qd_core::{
     follow::{FollowState, FollowStatus, LogSource, ReadEnd},
     retry::Retry,
@@ -19,12 +21,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CHUNK_BYTES: u64 = 64 << 10;
 
 pub(super) struct PodRuns<W> {
+    /// Shared with the blocking thread that reads them.
+    files: Arc<Mutex<RunFiles>>,
+    out: W,
+    bytes: u64,
+}
+
+struct RunFiles {
     /// The current file of the newest run that was opened.
     path: PathBuf,
     /// The files that remain to be read, oldest first. The last one stays open at its end.
     files: VecDeque<File>,
-    out: W,
-    bytes: u64,
 }
 
 fn run_number(path: &Path) -> Option<u64> {
@@ -34,10 +41,18 @@ fn run_number(path: &Path) -> Option<u64> {
 impl<W> PodRuns<W> {
     pub(super) fn new(path: PathBuf, out: W) -> PodRuns<W> {
         PodRuns {
-            path,
-            files: VecDeque::new(),
+            files: Arc::new(Mutex::new(RunFiles::new(path))),
             out,
             bytes: 0,
+        }
+    }
+}
+
+impl RunFiles {
+    fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            files: VecDeque::new(),
         }
     }
 
@@ -65,6 +80,7 @@ impl<W> PodRuns<W> {
 
     /// Returns the next bytes, which are empty at the end of what has been written.
     fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
+        qd_os::remote::check(&self.path)?;
         // A file is complete once its successor exists, so that is checked first.
         let opened = if self.files.len() > 1 {
             Ok(())
@@ -90,7 +106,8 @@ impl<W: AsyncWrite + Unpin + Send> LogSource for PodRuns<W> {
 
     async fn read(&mut self, status: &FollowStatus) -> io::Result<ReadEnd> {
         loop {
-            let chunk = match self.next_chunk() {
+            let files = Arc::clone(&self.files);
+            let chunk = match tokio::task::spawn_blocking(move || files.lock().next_chunk()).await? {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ReadEnd::Finished),
                 chunk => chunk?,
             };
@@ -122,7 +139,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let put = |name: &str, text: &str| std::fs::write(at(name), text).unwrap();
-        let mut runs = PodRuns::new(at("9.log"), ());
+        let mut runs = RunFiles::new(at("9.log"));
         let mut read = || -> String {
             let chunks = (0..5).map(|_| String::from_utf8(runs.next_chunk().unwrap()).unwrap());
             chunks.collect()

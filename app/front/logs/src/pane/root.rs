@@ -31,11 +31,16 @@ impl LogView {
     /// Opens the sources again if the start or the end of the root view affects them. Fails if they cannot be
     /// read without it, since the pane must not keep root's descriptors.
     pub(super) fn follow_root_view(&mut self, cx: &mut Context) -> Fallible {
+        // An unfinished opening may hold root's descriptors, or lack them.
+        let was_opening = self.opening.take().is_some();
         let snapshot = self.snapshot();
         let mut paths = snapshot.sources.iter().map(|source| Path::new(&source.name));
-        if self.has_restricted_sources() || paths.any(qd_root::files::was_opened_as_root) {
+        if was_opening || self.has_restricted_sources() || paths.any(qd_root::files::was_opened_as_root) {
             match self.reopen(cx) {
                 Err(error) if !qd_root::is_active() => return Err(error),
+                Ok(()) if !qd_root::is_active() && self.opening.is_some() => {
+                    return Err("timed out while opening the logs without root".into());
+                }
                 reopened => show_error(reopened, cx),
             }
             // Files that were skipped before are not reported again.

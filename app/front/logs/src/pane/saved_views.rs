@@ -111,7 +111,8 @@ fn file(state: &Path) -> PathBuf {
 fn load(state: &Path) -> Result<Vec<SavedView>, Refused> {
     let path = file(state);
     let with_path = |cause: &str| Refused(format!("{}: {cause}", path.display()));
-    let text = match fs::read_to_string(&path) {
+    let file = path.clone();
+    let text = match qd_os::blocking::run(state, move || fs::read_to_string(file)) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(e) => return Err(with_path(&e.to_string())),
@@ -129,9 +130,16 @@ fn store(state: &Path, views: &[SavedView]) -> Result<(), Refused> {
     let path = file(state);
     let value = json!({ "version": 1, "views": views.iter().map(SavedView::to_json).collect::<Vec<_>>() });
     let text = format!("{value:#}\n");
-    qd_os::private::create_dir_all(state)
-        .and_then(|()| atomic::write(&path, atomic::unique_path(&path), text.as_bytes(), Fsync::File))
-        .map_err(|e| Refused(format!("{}: {e}", path.display())))
+    write_state_file(&path, text.into_bytes()).map_err(|e| Refused(format!("{}: {e}", path.display())))
+}
+
+/// Replaces a file in the state directory atomically, and creates that directory if needed.
+pub(super) fn write_state_file(path: &Path, bytes: Vec<u8>) -> std::io::Result<()> {
+    let file = path.to_owned();
+    qd_kit::files::write_with_timeout(path, move || {
+        file.parent().map_or(Ok(()), qd_os::private::create_dir_all)?;
+        atomic::write(&file, atomic::unique_path(&file), &bytes, Fsync::File)
+    })
 }
 
 impl LogView {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use qd_os::blocking::BlockingCall;
 
-use super::{Context, Fallible, LogView, sources};
+use super::{Fallible, LogView};
 use crate::services::{self, LookupError};
 
 #[derive(Clone)]
@@ -74,8 +74,8 @@ impl LogView {
     }
 
     /// Opens the logs once they have been found. Sources that the user has added stay.
-    pub(super) fn poll_service(&mut self, cx: &mut Context) -> Fallible {
-        let Some(service) = &mut self.service else {
+    pub(super) fn poll_service(&mut self) -> Fallible {
+        let Some(service) = self.service.as_mut().filter(|_| self.opening.is_none()) else {
             return Ok(());
         };
         let Some(result) = service.call.as_ref().and_then(BlockingCall::try_take) else {
@@ -96,13 +96,21 @@ impl LogView {
             .iter()
             .filter(|it| !service.opened.contains(it) && !found.readable.contains(it));
         let locations = Vec::from_iter(found.readable.iter().chain(added).cloned());
-        match sources::open_all(&locations, &self.options, &self.feeds.context) {
-            Ok((logs, feeds)) => {
-                (service.opened, self.locations) = (found.readable, locations);
-                return self.replace_logs(logs, feeds, cx);
+        let readable = found.readable;
+        self.start_opening_view(locations.clone(), move |view, opened, _| {
+            let Some(service) = view.service.as_mut().filter(|_| view.job.is_none()) else {
+                return Ok(());
+            };
+            match opened {
+                Ok((logs, feeds)) => {
+                    (service.opened, view.locations) = (readable, locations);
+                    view.replace_logs(logs, feeds)
+                }
+                Err(error) => {
+                    service.problems.insert(0, error.to_string());
+                    Ok(())
+                }
             }
-            Err(error) => service.problems.insert(0, error.to_string()),
-        }
-        Ok(())
+        })
     }
 }

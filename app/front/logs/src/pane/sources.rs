@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -33,10 +33,11 @@ pub(super) struct SourceContext {
     pub(super) limits_journals: bool,
 }
 
-/// The tasks that copy other panes' records and containers' logs into the view. Dropping it stops them.
+/// The tasks that copy other panes' records and containers' logs into the view. Dropping the last clone stops them.
+#[derive(Clone)]
 pub(super) struct Feeds {
     pub(super) context: SourceContext,
-    pub(super) tasks: JoinSet<()>,
+    pub(super) tasks: Arc<Mutex<JoinSet<()>>>,
     /// The names of the containers, by source ID.
     pub(super) labels: Arc<Mutex<BTreeMap<u32, String>>>,
     /// The keys of the logs that selectors have found, since two may select the same pod.
@@ -45,7 +46,7 @@ pub(super) struct Feeds {
 
 impl Feeds {
     /// Copies the new records of the channel `name` to `live`.
-    fn follow(&mut self, name: &str, live: Live) {
+    fn follow(&self, name: &str, live: Live) {
         let channel = self.context.bus.channel(name);
         let mut records = channel.subscribe(MAX_QUEUED_RECORDS, Overflow::DropOldest);
         let follow = async move {
@@ -59,7 +60,7 @@ impl Feeds {
                 }
             }
         };
-        self.tasks.spawn_on(follow, &self.context.runtime);
+        self.tasks.lock().spawn_on(follow, &self.context.runtime);
     }
 }
 
@@ -78,6 +79,7 @@ pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
 /// Returns the journal if the user or the root view may read the system's, or else `/var/log`.
 pub(super) fn system_logs() -> &'static str {
     let journals = ["/run/log/journal", "/var/log/journal"].into_iter();
+    let journals = journals.filter(|dir| qd_os::remote::check(Path::new(dir)).is_ok());
     let mut machines = journals.flat_map(std::fs::read_dir).flatten().flatten();
     let readable = machines.any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
     if (readable || qd_root::is_active()) && Path::new("/run/systemd/journal").exists() {
@@ -100,21 +102,21 @@ pub(super) fn open_all(locations: &[String], options: &Options, context: &Source
     if context.limits_journals {
         view.limit_journals();
     }
-    let mut feeds = Feeds {
+    let feeds = Feeds {
         context: context.clone(),
-        tasks: JoinSet::new(),
+        tasks: Arc::default(),
         labels: Arc::default(),
         selected: Arc::default(),
     };
     for location in locations {
-        open_one(&view, location, &mut feeds)?;
+        open_one(&view, location, &feeds)?;
     }
     Ok((view, feeds))
 }
 
 /// Opens a path or URL and returns the number of new sources. `pane://NAME` is the channel of the engine pane, or of
 /// a pipeline's `pane` sink, with that name.
-fn open_one(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<usize> {
+fn open_one(view: &View, location: &str, feeds: &Feeds) -> Fallible<usize> {
     let location = &*super::root::effective_location(feeds.context.fronts, location);
     if let Some((id, label)) = containers::open(view, location, feeds)? {
         feeds.labels.lock().insert(id, label);
@@ -141,30 +143,66 @@ pub(super) fn exit_message(source: &SourceState) -> Option<String> {
 impl LogView {
     pub(super) fn add_source(&mut self, text: &str, cx: &mut Context) -> Fallible {
         let is_path = !is_location(text) && text != "-";
-        let mut location = text.to_owned();
-        if is_path {
-            location = self.resolve(text).display().to_string();
-            qd_os::blocking::check_responds(&location).map_err(|error| format!("cannot open {location}: {error}"))?;
-        }
-        let count = open_one(&self.logs, &location, &mut self.feeds)?;
-        self.nav.is_indexed = false;
+        let location = if is_path {
+            self.resolve(text).display().to_string()
+        } else {
+            text.to_owned()
+        };
+        let (logs, feeds, added) = (self.logs.clone(), self.feeds.clone(), location.clone());
+        let locations = vec![location.clone()];
+        let open = move |_: &[String]| open_one(&logs, &added, &feeds);
+        self.start_opening(locations, open, |view, count, cx| {
+            let count = count?;
+            view.nav.is_indexed = false;
+            view.follower = None;
+            if !view.locations.contains(&location) {
+                view.locations.push(location);
+            }
+            cx.info(format!("opened {}", plural(count as u64, "source")));
+            Ok(())
+        })?;
+        self.await_opening(cx)
+    }
+
+    /// Removes a source. That waits for a running check of its file.
+    pub(super) fn remove_source(&mut self, id: u32) -> Fallible {
+        let (logs, name) = (self.logs.clone(), self.source_name(id));
+        qd_os::blocking::run(&name, move || Ok(logs.remove(id)))
+            .map_err(|error| format!("cannot close {name} yet: {error}"))??;
         self.follower = None;
-        if !self.locations.contains(&location) {
-            self.locations.push(location);
-        }
-        cx.info(format!("opened {}", plural(count as u64, "source")));
+        self.invalidate();
         Ok(())
     }
 
-    /// Opens all sources again, with the same filters, level and search.
+    /// Opens all sources again at the user's request, with the same filters, level and search.
     pub(super) fn reopen(&mut self, cx: &mut Context) -> Fallible {
+        self.start_reopening()?;
+        self.load_marks(cx);
+        self.await_opening(cx)
+    }
+
+    /// Like [`Self::reopen`], without waiting.
+    pub(super) fn start_reopening(&mut self) -> Fallible {
         self.check_not_exporting()?;
-        let (logs, feeds) = open_all(&self.locations, &self.options, &self.feeds.context)?;
-        self.replace_logs(logs, feeds, cx)
+        self.start_opening_view(self.locations.clone(), |view, opened, _| {
+            let (logs, feeds) = opened?;
+            view.check_not_exporting()?;
+            view.replace_logs(logs, feeds)
+        })
+    }
+
+    /// Returns the mount points that do not respond, and whose logs the pane would otherwise show.
+    pub(super) fn hung_mounts(&self) -> Vec<PathBuf> {
+        let mut mounts = self.logs.hung_mounts();
+        let follower = self.follower.as_ref();
+        mounts.extend(follower.into_iter().flat_map(|follower| follower.hung_mounts(&self.locations)));
+        mounts.sort();
+        mounts.dedup();
+        mounts
     }
 
     /// Shows another view, with the same filters, level and search.
-    pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds, cx: &mut Context) -> Fallible {
+    pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds) -> Fallible {
         let before = self.snapshot();
         logs.set_extractors(self.logs.extractors());
         self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));
@@ -177,7 +215,6 @@ impl LogView {
         self.fields.reset();
         self.histogram.iter_mut().for_each(|histogram| histogram.invalidate());
         self.invalidate();
-        self.load_marks(cx);
         self.logs.set_level(before.level);
         self.set_search(self.search.clone());
         before
@@ -217,7 +254,9 @@ impl LogView {
     pub(super) fn open_editor(&self, cx: &mut Context) -> Fallible {
         let row = self.selected().ok_or(NO_LINE)?;
         let name = self.source_name(row.pos.source);
-        if name.contains("://") || !Path::new(&name).is_file() {
+        let path = PathBuf::from(&name);
+        let is_file = || qd_os::blocking::run(&name, move || Ok(path.is_file()));
+        if name.contains("://") || !is_file().map_err(|error| format!("cannot edit {name}: {error}"))? {
             return Err(format!("cannot edit {name}: not a local file").into());
         }
         let line = match row.number {
@@ -245,7 +284,12 @@ impl LogView {
             Some(("ssh", rest)) => command(&["ssh", &format!("ssh://{}", rest.split('/').next().unwrap_or_default())]),
             Some(_) => PaneSpec::default(),
             None => {
-                let dir = Path::new(&name).parent().filter(|dir| dir.is_dir());
+                // The shell's pane reports a directory that does not respond.
+                let may_exist = |dir: &&Path| {
+                    let path = dir.to_path_buf();
+                    qd_os::blocking::run(*dir, move || Ok(path.is_dir())).unwrap_or(true)
+                };
+                let dir = Path::new(&name).parent().filter(may_exist);
                 PaneSpec {
                     cwd: dir.map(|dir| dir.display().to_string()),
                     ..PaneSpec::default()

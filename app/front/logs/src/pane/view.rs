@@ -1,6 +1,9 @@
 //! Connects the log pane to the kit and the session.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    path::PathBuf,
+};
 
 use qd_core::{Record, Timestamp, Value};
 use qd_kit::{
@@ -22,6 +25,7 @@ use super::{
     fields::{COMPARE, FIELDS, FieldsAction},
     haystack::OpenLogs,
     jobs::RunningJob,
+    opening::Opening,
     panels::{Item, LINES, PATTERNS, RESULTS},
     patterns,
     prompt::Input,
@@ -87,7 +91,8 @@ impl View for LogView {
     }
 
     fn restart(&mut self, cx: &mut Context) -> Result<(), String> {
-        self.reopen(cx).map_err(|error| error.to_string())
+        let restarted = self.look_up_skipped_system_logs().and_then(|()| self.reopen(cx));
+        restarted.map_err(|error| error.to_string())
     }
 
     fn update(&mut self, cx: &mut Context) {
@@ -226,7 +231,7 @@ impl View for LogView {
         if !self.marked.lines.is_empty() {
             parts.push(format!("({} marked)", grouped(self.marked.lines.len() as u64)));
         }
-        if snapshot.has_unread_lines() {
+        if snapshot.has_unread_lines() || !self.hung_mounts().is_empty() {
             parts.push("(incomplete)".to_owned());
         }
         if is_tail {
@@ -276,10 +281,11 @@ impl View for LogView {
 
     fn banners(&self) -> Vec<Line> {
         let service = self.service.iter().filter(|_| !self.locations.is_empty());
-        service
-            .flat_map(|service| &service.problems)
-            .map(|problem| line(problem, Role::TextWarn))
-            .collect()
+        let mut problems = Vec::from_iter(service.flat_map(|service| &service.problems).cloned());
+        let describe = |mount: &PathBuf| format!("{} does not respond: its logs are not read", mount.display());
+        problems.extend(self.hung_mounts().iter().map(describe).map(|text| plain(&text)));
+        problems.extend(self.opening.as_ref().and_then(Opening::notice).map(|text| plain(&text)));
+        problems.iter().map(|problem| line(problem, Role::TextWarn)).collect()
     }
 
     fn metrics(&self, cx: &Context) -> Vec<String> {
@@ -384,9 +390,11 @@ impl View for LogView {
 impl LogView {
     /// Shows the results of jobs and new problems of the sources.
     fn poll(&mut self, cx: &mut Context) {
+        qd_logs_view::limit_reads_on_this_thread();
+        show_error(self.poll_opening(cx), cx);
         self.follow_culprit(cx);
         self.index_for_filter();
-        show_error(self.poll_service(cx), cx);
+        show_error(self.poll_service(), cx);
         show_error(self.limit_unattended_log(cx), cx);
         show_error(self.marks.take_error(), cx);
         show_error(self.poll_job(cx), cx);
@@ -457,7 +465,7 @@ impl SessionHooks for LogView {
 
     fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
         if let Some(follower) = &mut self.follower {
-            follower.reset();
+            follower.reset(&self.wake).map_err(refused)?;
         }
         self.look_up_service().map_err(refused)?;
         self.follow_root_view(cx).map_err(refused)

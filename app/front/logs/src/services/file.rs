@@ -18,8 +18,9 @@ const PREVIEW_BYTES: usize = 16 << 10;
 /// If a file's last entry is further from its last change, its times are in another zone or were misread.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(20 * 60);
 
-/// Opens a regular file. A named pipe in its place does not block.
+/// Opens a regular file. Neither a named pipe in its place nor a hung mount blocks.
 pub(super) fn open(path: &Path) -> io::Result<File> {
+    qd_os::remote::check(path)?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let opened = rustix::fs::open(path, flags, Mode::empty());
     let file = qd_root::files::or_open_as_root(opened.map(File::from).map_err(Into::into), path)?;

@@ -64,7 +64,7 @@ pub(crate) fn remove_unreadable(locations: &mut Vec<String>) -> Vec<String> {
     let mut problems = Vec::new();
     locations.retain(|location| {
         let path = Path::new(location);
-        let is_directory = || qd_root::files::list(path).is_ok();
+        let is_directory = || qd_os::remote::check(path).is_ok() && qd_root::files::list(path).is_ok();
         let error = (!is_location(location) && !is_directory())
             .then(|| file::open(path).err())
             .flatten();

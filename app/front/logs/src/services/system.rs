@@ -45,6 +45,7 @@ fn file_name(path: &Path) -> &str {
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    qd_os::remote::check(directory)?;
     let mut names = files::list(directory)?;
     // Rotated copies must not crowd out the current logs.
     names.sort_by_cached_key(|name| (!has_log_name(Path::new(name)), name.clone()));
@@ -63,19 +64,27 @@ fn has_log_name(path: &Path) -> bool {
             .any(|end| name.ends_with(end))
 }
 
-/// Returns a log itself, or the logs in a directory. An unreadable directory stands for its logs.
+/// Returns a log itself, or the logs in a directory. An unreadable or hung directory stands for its logs.
 fn logs_at(path: &Path) -> Vec<PathBuf> {
+    if is_hung(path) {
+        return vec![path.to_owned()];
+    }
     let mut paths = match path.is_dir().then(|| entries(path)) {
         Some(Ok(entries)) => entries,
         Some(Err(_)) => return vec![path.to_owned()],
         None => vec![path.to_owned()],
     };
-    paths.retain(|path| has_log_name(path) && files::metadata(path).is_ok_and(|info| info.is_file));
+    let may_be_file = |path: &Path| is_hung(path) || files::metadata(path).is_ok_and(|info| info.is_file);
+    paths.retain(|path| has_log_name(path) && may_be_file(path));
     paths
 }
 
+fn is_hung(path: &Path) -> bool {
+    qd_os::remote::check(path).is_err()
+}
+
 fn is_current(path: &Path) -> bool {
-    files::metadata(path).is_ok_and(|info| {
+    is_hung(path) || files::metadata(path).is_ok_and(|info| {
         let age = info.modified.and_then(|time| time.elapsed().ok());
         info.is_dir || info.len > 0 && age.unwrap_or_default() < MAX_LOG_AGE
     })

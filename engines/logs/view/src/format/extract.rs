@@ -133,14 +133,16 @@ impl View {
     /// Replaces the extractors of all files and streams, including later ones. Filters are evaluated again.
     pub fn set_extractors(&self, extractors: Vec<Extractor>) {
         let shared = self.shared();
-        {
+        let sources = {
             let _edit = shared.edit.lock();
-            for source in shared.sources().iter() {
-                if source.set_extractors(&extractors) {
-                    shared.refilter(source.id);
-                }
+            shared.extractors.lock().clone_from(&extractors);
+            shared.sources()
+        };
+        // A source stays locked while its file hangs, and changes of the filters must not wait for that.
+        for source in sources.iter() {
+            if source.set_extractors(&extractors) {
+                shared.refilter(source.id);
             }
-            *shared.extractors.lock() = extractors;
         }
         shared.wake_workers();
         shared.changed();
@@ -160,7 +162,7 @@ impl View {
         let sample = blocks.step_by(total.div_ceil(MAX_SAMPLE_BLOCKS).max(1) as usize);
         for (source, block) in sample.take_while(|_| unmatched().next().is_some()) {
             // Queries and the index report what cannot be read.
-            let Ok(lines) = source.load(&source.index(), block) else {
+            let Ok(lines) = self.shared().load(source, &source.index(), block) else {
                 continue;
             };
             let formats = &lines.profile.formats;

@@ -1,0 +1,96 @@
+//! Logs on a network or FUSE mount that stops responding. The other logs of the view are still followed and shown.
+
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use qd_os::remote::RemoteMount;
+
+use crate::block::Lines;
+use crate::error::{Error, Result};
+use crate::index::Index;
+use crate::shared::Shared;
+use crate::source::{Kind, Source};
+use crate::view::View;
+
+thread_local! {
+    static MUST_NOT_BLOCK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes reads of lines on this thread fail with a timeout if their network or FUSE mount does not respond.
+///
+/// It is meant for a thread that draws a screen, and applies to all views. Other threads wait for the mount.
+pub fn limit_reads_on_this_thread() {
+    MUST_NOT_BLOCK.set(true);
+}
+
+/// Returns whether this thread must leave the files of a remote mount to another one.
+pub(crate) fn must_not_block() -> bool {
+    MUST_NOT_BLOCK.get()
+}
+
+impl Source {
+    /// Returns the remote mount on which the file was opened, if it is read in place.
+    fn mount(&self) -> Option<RemoteMount> {
+        match &self.kind {
+            Kind::File(store) => store.load().mount.clone(),
+            Kind::Live(_) => None,
+        }
+    }
+}
+
+impl Shared {
+    /// Reads a block as [`Source::load`] does, with a timeout where this thread needs one.
+    pub(crate) fn load(&self, source: &Source, index: &Index, block: u64) -> Result<Lines> {
+        let Some(mount) = must_not_block().then(|| source.mount()).flatten() else {
+            return source.load(index, block);
+        };
+        let (shared, index) = (self.source(source.id)?, index.clone());
+        let loaded = qd_os::blocking::run(mount.point(), move || Ok(shared.load(&index, block)));
+        loaded.map_err(|error| Error::Io {
+            path: source.path().unwrap_or_default(),
+            error,
+        })?
+    }
+
+    /// Fails if a path leads to a mount that does not respond. The view then lists that mount until it does.
+    pub(crate) fn check_path(&self, path: &Path) -> io::Result<()> {
+        RemoteMount::containing(path).map_or(Ok(()), |mount| self.check_mount(mount))
+    }
+
+    /// Returns whether a source can be checked for growth without blocking.
+    pub(crate) fn is_responding(&self, source: &Source) -> bool {
+        // An open file stays on its mount after a lazy unmount, and its path may lead to a later one.
+        let opened_on = source.mount();
+        let path = source.path().filter(|_| source.is_in_place());
+        opened_on.is_none_or(|mount| self.check_mount(mount).is_ok())
+            && path.is_none_or(|path| self.check_path(&path).is_ok())
+    }
+
+    fn check_mount(&self, mount: RemoteMount) -> io::Result<()> {
+        let result = mount.check();
+        if result.is_err() && !self.hung_mounts.lock().contains(&mount) {
+            self.hung_mounts.lock().push(mount);
+            self.changed();
+        }
+        result
+    }
+
+    /// Forgets the mounts that respond again, and returns whether there were any.
+    pub(crate) fn poll_hung_mounts(&self) -> bool {
+        // A check may wait, so the list is not locked meanwhile.
+        let mut recovered = self.hung_mounts.lock().clone();
+        recovered.retain(|mount| mount.check().is_ok());
+        self.hung_mounts.lock().retain(|mount| !recovered.contains(mount));
+        !recovered.is_empty()
+    }
+}
+
+impl View {
+    /// Returns the mount points that do not respond, and whose logs are therefore missing or not followed. A change
+    /// publishes a snapshot.
+    pub fn hung_mounts(&self) -> Vec<PathBuf> {
+        let mounts = self.shared().hung_mounts.lock();
+        mounts.iter().map(|mount| mount.point().to_owned()).collect()
+    }
+}
