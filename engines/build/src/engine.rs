@@ -346,10 +346,13 @@ impl Engine for BuildEngine {
             jobs,
             current,
         });
-        let listener = socket.and_then(|path| {
-            let failed = |error| tracker.warn(format!("cannot listen on {}: {error}", path.display()));
+        let warned = Arc::clone(&tracker);
+        let listen = move || {
+            let path = socket?;
+            let failed = |error| warned.warn(format!("cannot listen on {}: {error}", path.display()));
             socket::bind(&path).map_err(failed).ok()
-        });
+        };
+        let listener = tokio::task::spawn_blocking(listen).await?;
         let (snapshot, published) = (cx.snapshot(), Arc::clone(&tracker));
         cx.spawn(async move {
             loop {
@@ -383,11 +386,12 @@ impl Engine for BuildEngine {
                 }
             }
         }
-        drop(listener);
+        // This removes the socket's file, whose directory may hang.
+        let removal = tokio::task::spawn_blocking(move || drop(listener));
         controller.cancel();
         // A closing pane waits only briefly.
         controller.tracker.control.set_stop_timeout(None);
-        let _ended = (controller.jobs.send(Job::Exit), ended.await);
+        let _ended = (controller.jobs.send(Job::Exit), ended.await, removal.await);
         Ok(())
     }
 }

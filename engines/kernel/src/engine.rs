@@ -144,6 +144,9 @@ impl Follower {
         self.snapshot.notice = reader.notice().map(str::to_owned);
         let mut entries = Vec::new();
         while !self.stop.is_set() {
+            if let Source::File(path) = source {
+                self.await_file_system(path);
+            }
             let is_live = reader.is_live();
             let state = reader.read(&mut entries);
             for entry in entries.drain(..) {
@@ -167,6 +170,19 @@ impl Follower {
             }
         }
         Ok(())
+    }
+
+    /// Shows an error for as long as the file's mount does not respond.
+    fn await_file_system(&mut self, path: &Path) {
+        let Err(error) = qd_os::remote::check(path) else { return };
+        self.snapshot.error = Some(format!("cannot read {}: {error}", path.display()));
+        self.has_changed = true;
+        self.publish();
+        while !self.stop.is_set() && qd_os::remote::check(path).is_err() {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        (self.snapshot.error, self.has_changed) = (None, true);
+        self.publish();
     }
 
     fn push(&mut self, entry: Entry) {

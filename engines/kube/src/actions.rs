@@ -426,7 +426,11 @@ fn log_containers(pod: &Value, mode: LogMode) -> Vec<Option<&str>> {
 /// Returns a kubectl command line that is pinned to the client's kubeconfig and context.
 pub(crate) fn kubectl(client: &Client, namespace: &str, arguments: &[&str]) -> Result<Reply, Error> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if !std::env::split_paths(&path).any(|directory| directory.join("kubectl").is_file()) {
+    let has_kubectl = |directory: std::path::PathBuf| {
+        let program = directory.join("kubectl");
+        qd_os::blocking::run(directory, move || Ok(program.is_file())).unwrap_or(false)
+    };
+    if !std::env::split_paths(&path).any(has_kubectl) {
         return Err(Error::Unavailable(
             "kubectl not found in the session's PATH; this action needs it".to_owned(),
         ));

@@ -65,7 +65,8 @@ impl Ruff {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let run = async {
-            let mut child = command.kill_on_drop(true).spawn()?;
+            // The start waits for the working directory and the program's file.
+            let mut child = blocking(move || command.kill_on_drop(true).spawn()).await?;
             let stdin = child.stdin.take();
             let write = async move {
                 // A child that exits without reading reports the reason itself.

@@ -27,6 +27,9 @@ use crate::{
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which configuration files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A check of the configuration's files that takes longer is reported as [`HUNG_CONFIG`].
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+const HUNG_CONFIG: &str = "the file system of the configuration does not respond";
 
 /// The path, modification time and size of each configuration file.
 type Stamps = Vec<(PathBuf, Option<SystemTime>, u64)>;
@@ -370,8 +373,9 @@ impl LogsEngine {
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut reloading: Option<ReloadTask> = None;
         let mut checking: Option<JoinHandle<Stamps>> = None;
+        let mut check_started = tokio::time::Instant::now();
         loop {
-            let idle = reloading.is_none() && checking.is_none();
+            let idle = reloading.is_none();
             let checked = async {
                 match &mut checking {
                     Some(task) => task.await,
@@ -425,9 +429,22 @@ impl LogsEngine {
                         asked.send(Reply::Reloaded(result));
                     }
                 }
-                _ = look.tick(), if idle => checking = Some(config.origin.spawn_stamps()),
+                _ = look.tick(), if idle => {
+                    if checking.is_none() {
+                        checking = Some(config.origin.spawn_stamps());
+                        check_started = tokio::time::Instant::now();
+                    } else if check_started.elapsed() >= CHECK_TIMEOUT && view.problem.is_none() {
+                        view.problem = Some(HUNG_CONFIG.to_owned());
+                        cx.set_health(health(&view));
+                        cx.publish(view.clone());
+                    }
+                }
                 now = checked => {
                     checking = None;
+                    if view.problem.take_if(|problem| problem == HUNG_CONFIG).is_some() {
+                        cx.set_health(health(&view));
+                        cx.publish(view.clone());
+                    }
                     if let Some(now) = now.ok().filter(|now| *now != stamps) {
                         stamps = now;
                         reloading = Some(ReloadTask::begin(&config, directory.clone(), &pipeline, None));

@@ -103,7 +103,9 @@ impl Preview {
     }
 }
 
-fn read(haystack: &dyn Haystack) -> Result<String, String> {
+fn read(haystack: &dyn Haystack, path: Option<&Path>) -> Result<String, String> {
+    // A hung file would block the previews of all others.
+    path.map_or(Ok(()), qd_os::remote::check).map_err(|error| error.to_string())?;
     match whole(haystack, MAX_FILE_BYTES).map_err(|error| error.to_string())? {
         (_, true) => Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)),
         (bytes, false) if bytes.contains(&0) => Err("binary file".to_owned()),
@@ -122,7 +124,7 @@ fn serve(requests: &mpsc::Receiver<Request>, output: &WatchCell<Option<Excerpt>>
             path,
         } = requests.try_iter().last().unwrap_or(request);
         cached.take_if(|(cached, _)| *cached != file);
-        let (_, text) = cached.get_or_insert_with(|| (file, read(&*haystack)));
+        let (_, text) = cached.get_or_insert_with(|| (file, read(&*haystack, path.as_deref())));
         let middle = number.saturating_sub(1) as usize;
         let first = middle.saturating_sub(MARGIN_LINES);
         let publish = |lines| {

@@ -38,16 +38,22 @@ async fn read(stream: Option<impl AsyncRead + Unpin>, program: &str, log: &Log) 
 /// Runs a program without a shell. Dropping the future kills it and its children.
 pub(crate) async fn run(command: &RunCommand, cwd: &Path, log: &Log) -> io::Result<CommandResult> {
     let (program, args) = command.argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut child = tokio::process::Command::new(program)
+    let mut process = tokio::process::Command::new(program);
+    process
         .args(args)
         .envs(command.env.iter().map(|pair| (&pair.name, &pair.value)))
         .current_dir(cwd)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .process_group(0)
-        .spawn()?;
-    let mut guard = GroupGuard(child.id().and_then(qd_os::process::to_pid));
+        .process_group(0);
+    // The start waits for the working directory and the program's file.
+    let start = move || {
+        let child = process.spawn()?;
+        let guard = GroupGuard(child.id().and_then(qd_os::process::to_pid));
+        io::Result::Ok((child, guard))
+    };
+    let (mut child, mut guard) = tokio::task::spawn_blocking(start).await??;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let (stdout, stderr) = tokio::try_join!(read(stdout, program, log), read(stderr, program, log))?;
     let status = child.wait().await;

@@ -407,6 +407,7 @@ impl ProxyEngine {
         let mut pace = tokio::time::interval(SNAPSHOT_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut rounds = 0u64;
+        let mut certificate_check = qd_core::BlockingPoll::default();
         let (mut last, mut moved) = (Snapshot::default(), true);
         // Flows are converted in batches, not before this time.
         let mut rest = tokio::time::Instant::now();
@@ -475,8 +476,10 @@ impl ProxyEngine {
                 }
                 _ = pace.tick() => {
                     rounds += 1;
-                    if rounds.is_multiple_of(2) {
-                        for (place, result) in proxy.reload_certificates() {
+                    if rounds.is_multiple_of(2) && proxy.uses_tls() {
+                        let checked = proxy.clone();
+                        let reloaded = certificate_check.poll(move || checked.reload_certificates()).await;
+                        for (place, result) in reloaded.unwrap_or_default() {
                             let (severity, body) = match result {
                                 Ok(()) => (Severity::Info, format!("{place}: certificate reloaded")),
                                 Err(e) => (Severity::Error, format!("{place}: cannot reload the certificate; keeping the old one: {e}")),

@@ -440,8 +440,9 @@ impl Proxy {
     /// Reloads changed certificate files. Returns the result for each affected listener or cluster.
     pub fn reload_certificates(&self) -> Vec<(String, Result<(), TlsError>)> {
         let mut results = Vec::new();
-        for (name, slot) in self.0.shared.slots.lock().iter() {
-            let state = slot.state.load();
+        // The files may hang, so the listeners are not locked while they are read.
+        let states = Vec::from_iter(self.0.shared.slots.lock().iter().map(|(name, slot)| (name.clone(), slot.state.load_full())));
+        for (name, state) in states {
             if let Some(result) = state.tls.as_ref().and_then(|t| t.look()) {
                 results.push((format!("listener `{name}`"), result));
             }
@@ -452,6 +453,13 @@ impl Proxy {
             }
         }
         results
+    }
+
+    /// Returns whether a listener or cluster uses TLS, and so may have certificates to reload.
+    pub(crate) fn uses_tls(&self) -> bool {
+        let shared = &self.0.shared;
+        shared.slots.lock().values().any(|slot| slot.state.load().tls.is_some())
+            || shared.clusters.load().values().any(|cluster| cluster.tls.is_some())
     }
 
     /// Closes a connection. Returns whether it existed.

@@ -126,7 +126,9 @@ impl Source {
 
     /// Reloads the plan and applies it. Fails if the plan is rejected. The current one stays active.
     pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<Changes, String> {
-        let read = self.read()?;
+        let source = self.clone();
+        let read = tokio::task::spawn_blocking(move || source.read()).await;
+        let read = read.map_err(|error| error.to_string())??;
         match handle.ask(Command::Apply(Box::new(read.plan))).await {
             Ok(Reply::Applied(result)) => result.map_err(|e| e.to_string()),
             Ok(_) => Err("unexpected reply from the proxy".to_owned()),

@@ -275,13 +275,12 @@ impl<C> Live<C> {
 
     fn look(&self, load: impl FnOnce() -> Result<Arc<C>, TlsError>) -> Option<Result<(), TlsError>> {
         let now = stamps(&self.files);
-        let mut seen = self.seen.lock();
-        if seen.0 == now {
+        if self.seen.lock().0 == now {
             return None;
         }
-        seen.0 = now;
+        // Snapshots take the lock too, so it is not held while the files are read.
         let result = load();
-        seen.1 = result.as_ref().err().cloned();
+        *self.seen.lock() = (now, result.as_ref().err().cloned());
         Some(result.map(|c| self.current.store(c)))
     }
 }

@@ -122,6 +122,8 @@ pub(crate) struct AccessLogs {
     tails: Vec<Tail>,
     /// The logs in a directory that may not be entered.
     unreachable: Vec<LogPath>,
+    /// The logs on a mount that does not respond. They have no tail, so their requests are unknown.
+    hung: Vec<LogPath>,
     duplicates: DuplicateFilter,
 }
 
@@ -129,13 +131,16 @@ impl AccessLogs {
     fn follow(&mut self, paths: &[LogPath], now: Second) {
         let mut current = Vec::new();
         self.unreachable.clear();
+        let is_hung = |path: &LogPath| qd_os::remote::check(path.path.as_ref()).is_err();
+        self.hung = paths.iter().filter(|path| is_hung(path)).cloned().collect();
+        self.tails.retain(|tail| !is_hung(&tail.source));
         // A search during a rotation finds the old file under its new name, and not yet the new one.
         let known = Vec::from_iter(
             self.readable()
                 .map(|it| it.source.clone())
                 .filter(|it| paths.iter().all(|path| path.path != it.path)),
         );
-        for path in paths.iter().chain(&known) {
+        for path in paths.iter().chain(&known).filter(|path| !is_hung(path)) {
             match fs::metadata(&path.path) {
                 Ok(info) => {
                     current.push(file_id(&info));
@@ -241,7 +246,9 @@ impl AccessLogs {
             .iter()
             .filter(|it| it.source.has_access_name())
             .filter_map(problem);
+        let hung = |path: &LogPath| ("log hangs", format!("cannot read {}: its file system does not respond", path.label));
         tails
+            .chain(self.hung.iter().map(hung))
             .chain(self.unreachable.iter().filter(|it| it.has_access_name()).map(denied))
             .collect()
     }

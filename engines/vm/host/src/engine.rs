@@ -484,9 +484,11 @@ impl Engine for VmEngine {
     }
 
     async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), EngineError> {
+        let shelf = config.shelf.clone();
+        let snapshots = tokio::task::spawn_blocking(move || shelf.all()).await?;
         let registry = Arc::new(VmRegistry {
             dir: config.dir,
-            kept: Mutex::new(config.shelf.all()),
+            kept: Mutex::new(snapshots),
             shelf: config.shelf,
             settings: Settings {
                 cwd: config.cwd,

@@ -239,6 +239,13 @@ impl View for KvView {
         TABS
     }
 
+    fn banners(&self) -> Vec<Line> {
+        // The status has no place for a hung directory, so only the engine's health reports it.
+        let health = self.cluster.health();
+        let is_hung = health.detail.ends_with("directory does not respond");
+        Vec::from_iter(is_hung.then(|| line(&health.detail, Role::TextError)))
+    }
+
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         self.list_actions(cx)
     }

@@ -1,5 +1,6 @@
 //! The source of a pipeline pane's configuration.
 
+use qd_kit::scratch::{ScratchDir, scratch_dir};
 use qd_logs::engine::{ConfigPath, Format, Origin};
 use qd_mux::PaneSpec;
 use qd_pane::{Refused, base_dir};
@@ -7,7 +8,7 @@ use qd_pane::{Refused, base_dir};
 const BUILT_IN_CONFIG: &str = include_str!("../../../../../assets/pipelines/system.yaml");
 
 /// Returns the paths in the `config` option, one per line, or else the built-in pipeline and its data directory.
-pub(super) fn origin(spec: &PaneSpec, pane_name: &str) -> (Origin, Option<tempfile::TempDir>) {
+pub(super) fn origin(spec: &PaneSpec, pane_name: &str) -> (Origin, Option<ScratchDir>) {
     let lines = spec.args.get("config").into_iter().flat_map(|text| text.lines());
     let lines = lines.map(str::trim).filter(|line| !line.is_empty());
     let paths = lines.map(|line| base_dir(spec).join(line));
@@ -21,7 +22,7 @@ pub(super) fn origin(spec: &PaneSpec, pane_name: &str) -> (Origin, Option<tempfi
     if !paths.is_empty() {
         return (Origin::Files(paths), None);
     }
-    let dir = qd_kit::scratch::private_dir("quarterdeck-pipeline-");
+    let dir = scratch_dir("quarterdeck-pipeline-");
     let channel = serde_json::Value::from(format!("{pane_name}.in"));
     let mut text = BUILT_IN_CONFIG.replace("\"pipeline.in\"", &channel.to_string());
     let name = match &dir {

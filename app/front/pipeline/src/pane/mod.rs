@@ -68,7 +68,7 @@ struct PipelineView {
     handle: EngineGuard<LogsEngine>,
     _records_guard: WakeGuard,
     /// The data directory of the built-in pipeline.
-    _data_dir: Option<tempfile::TempDir>,
+    _data_dir: Option<qd_kit::scratch::ScratchDir>,
     name: String,
     handover_scope: Option<String>,
     history: RateHistory,

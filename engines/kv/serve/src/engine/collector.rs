@@ -30,6 +30,8 @@ const MIN_HOT_REQUESTS: u64 = 10;
 pub(super) struct StatusCollector {
     cluster: Cluster,
     server: Arc<Server>,
+    /// The last result of [`node_sizes`]. It is empty while the directory does not respond.
+    pub(super) sizes: BTreeMap<NodeId, u64>,
     locks: (Option<Instant>, Vec<Lock>),
     rates: Option<(Instant, Counts)>,
     /// Hot stored keys, with their requests per second.
@@ -41,6 +43,13 @@ pub(super) struct StatusCollector {
 struct Counts {
     regions: BTreeMap<RegionId, (u64, u64)>,
     calls: BTreeMap<&'static str, u64>,
+}
+
+/// Returns the bytes that each node stores. It blocks while the directory hangs.
+pub(super) fn node_sizes(cluster: &Cluster) -> BTreeMap<NodeId, u64> {
+    let settings = cluster.settings();
+    let node_size = |id: &NodeId| (*id, size(&settings.root.join(id.to_string())));
+    settings.members.iter().map(node_size).collect()
 }
 
 fn size(dir: &Path) -> u64 {
@@ -68,6 +77,7 @@ impl StatusCollector {
         Self {
             cluster,
             server,
+            sizes: BTreeMap::new(),
             locks: (None, Vec::new()),
             rates: None,
             hot: Vec::new(),
@@ -249,7 +259,7 @@ impl StatusCollector {
                 MemberState::Failed(why) => NodeState::Failed(why),
             },
             version: qd_version::version!().to_owned(),
-            size: Some(size(&self.cluster.settings().root.join(id.to_string()))),
+            size: self.sizes.get(&id).copied(),
             // Round up to whole milliseconds, or every poll would produce a different status.
             round_trip: views
                 .get(&id)

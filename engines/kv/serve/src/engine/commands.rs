@@ -263,10 +263,10 @@ impl CommandHandler {
                 role: Role::Learner,
             } => AdminCommand::AddLearner { region, node },
             Action::AddPeer { region, node, .. } => AdminCommand::AddPeer { region, node },
-            Action::Snapshot { to, .. } if to.exists() => {
-                return Err(CommandError::Refused(format!("{} already exists", to.display())));
-            }
             Action::Snapshot { to, .. } => {
+                if tokio::fs::try_exists(&to).await.unwrap_or(false) {
+                    return Err(CommandError::Refused(format!("{} already exists", to.display())));
+                }
                 let own = [self.server.address().to_string()];
                 let saved = async { backup::save(&Client::connect(&own, Default::default()).await?, &to).await };
                 let (keys, _) = saved.await.map_err(|e| CommandError::Refused(e.to_string()))?;

@@ -117,6 +117,8 @@ async fn wait_for_leaders(cluster: &Cluster) {
     let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
 }
 
+const HUNG_DIRECTORY: &str = "the store's directory does not respond";
+
 fn health(cluster_status: &ClusterStatus) -> Health {
     let down = cluster_status.nodes.iter().filter(|n| !n.state.votes()).count();
     let idle = cluster_status.regions.iter().filter(|r| r.leader.is_none()).count();
@@ -177,6 +179,7 @@ impl KvEngine {
         if let Some(text) = message {
             own.push(event(&cx, Severity::Warn, text));
         }
+        let (mut directory_check, mut is_hung) = (qd_core::BlockingPoll::default(), false);
         let mut ticker = tokio::time::interval(POLL_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         cx.running();
@@ -213,10 +216,21 @@ impl KvEngine {
                     }
                 },
                 _ = ticker.tick() => {
-                    if let Err(error) = cluster.check_directory() {
-                        let text = format!("the store's directory was removed or replaced, restarting: {error}");
-                        cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
-                        break Err(error.into());
+                    let checked = cluster.clone();
+                    let check = move || checked.check_directory().map(|()| collector::node_sizes(&checked));
+                    match directory_check.poll(check).await {
+                        Some(Ok(sizes)) => collector.sizes = sizes,
+                        Some(Err(error)) => {
+                            let text = format!("the store's directory was removed or replaced, restarting: {error}");
+                            cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
+                            break Err(error.into());
+                        }
+                        None => {}
+                    }
+                    let was_hung = std::mem::replace(&mut is_hung, directory_check.is_hung());
+                    if is_hung && !was_hung {
+                        collector.sizes.clear();
+                        own.push(event(&cx, Severity::Error, HUNG_DIRECTORY.to_owned()));
                     }
                     let mut next = collector.poll(cx.now().wall).await;
                     next.writes = writes;
@@ -231,7 +245,7 @@ impl KvEngine {
                     next.at = last.at;
                     if next != last {
                         next.at = at;
-                        cx.set_health(health(&next));
+                        cx.set_health(if is_hung { Health::failing(HUNG_DIRECTORY) } else { health(&next) });
                         last = next.clone();
                         cx.publish(next);
                     }
