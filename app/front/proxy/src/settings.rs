@@ -106,9 +106,11 @@ pub(crate) async fn reload(
     session: &SessionOptions,
 ) -> Result<Changes, String> {
     let mut changes = source.reload(handle).await?;
-    changes
-        .changed
-        .extend(load_capture_size(source, session).then(|| "captureSize".to_owned()));
+    let (source, session) = (source.clone(), session.clone());
+    let has_changed = tokio::task::spawn_blocking(move || load_capture_size(&source, &session)).await;
+    if has_changed.map_err(|error| error.to_string())? {
+        changes.changed.push("captureSize".to_owned());
+    }
     Ok(changes)
 }
 

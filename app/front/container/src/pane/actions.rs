@@ -254,8 +254,11 @@ impl ContainerView {
 
     fn open_shell(&self, container: &Container, flag: Option<&str>, cx: &mut Context) {
         // The root helper runs no command, so a shell in one of root's containers needs sudo itself.
-        let needs_root =
-            matches!(&container.endpoint, qd_container::Endpoint::Unix(path) if qd_root::needs_helper(path));
+        let needs_helper = |path: &std::path::Path| {
+            let socket = path.to_owned();
+            qd_os::blocking::run(path, move || Ok(qd_root::needs_helper(&socket))).unwrap_or(false)
+        };
+        let needs_root = matches!(&container.endpoint, qd_container::Endpoint::Unix(path) if needs_helper(path));
         let helper = qd_root::current().filter(|_| needs_root);
         let mut command = Vec::from_iter(helper.map(|helper| helper.program().to_owned()));
         let (program, endpoint) = (qd_pane::executable(), format!("--endpoint={}", container.endpoint));

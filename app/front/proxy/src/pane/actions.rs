@@ -67,15 +67,18 @@ impl From<FlowAction> for Action {
     }
 }
 
-fn read_har(path: &Path) -> Result<Vec<FlowRecord>, Box<dyn Error>> {
-    qd_os::blocking::check_responds(path)?;
+fn check_har_file(path: &Path) -> std::io::Result<()> {
     let file = std::fs::metadata(path)?;
     if !file.is_file() {
-        return Err("not a regular file".into());
+        return Err(std::io::Error::other("not a regular file"));
     }
     if file.len() > MAX_HAR_BYTES {
-        return Err("the file is larger than 256 MiB".into());
+        return Err(std::io::Error::other("the file is larger than 256 MiB"));
     }
+    Ok(())
+}
+
+fn read_har(path: &Path) -> Result<Vec<FlowRecord>, Box<dyn Error>> {
     Ok(serde_json::from_slice::<Har>(&std::fs::read(path)?)?.flows())
 }
 
@@ -326,11 +329,22 @@ impl ProxyView {
         Some(listener.address.clone())
     }
 
+    /// Starts to load a HAR file, which may take seconds. Its result goes to the status line.
     fn load(&self, text: &str) -> Result<String, Refused> {
         let path = file_path(text)?;
-        let flows = read_har(&path).map_err(|error| format!("cannot load {}: {error}", path.display()))?;
-        let message = format!("loaded {} from {}", plural(flows.len() as u64, "flow"), path.display());
-        self.store.load(flows);
-        Ok(message)
+        let (file, name) = (path.clone(), path.display().to_string());
+        qd_os::blocking::run(&path, move || check_har_file(&file))
+            .map_err(|error| format!("cannot load {name}: {error}"))?;
+        let progress = format!("loading {name}\u{2026}");
+        let (store, reporter) = (self.store.clone(), self.reporter.clone());
+        self.runtime.spawn_blocking(move || {
+            let loaded = read_har(&path).map(|flows| {
+                let message = format!("loaded {} from {name}", plural(flows.len() as u64, "flow"));
+                store.load(flows);
+                message
+            });
+            reporter.send(loaded.map_err(|error| format!("cannot load {name}: {error}")));
+        });
+        Ok(progress)
     }
 }

@@ -146,7 +146,7 @@ struct ProxyView {
     reporter: Reporter,
     reports: mpsc::Receiver<Result<String, String>>,
     tasks: Vec<JoinHandle<()>>,
-    _control: Option<Control>,
+    _control: Option<qd_kit::files::CleanupGuard<Control>>,
     _console: Option<console::Service>,
 }
 
@@ -267,18 +267,32 @@ fn listen_for_control(
     name: &str,
     handle: &EngineHandle<ProxyEngine>,
     store: &FlowStore,
-) -> Option<Control> {
+) -> Option<qd_kit::files::CleanupGuard<Control>> {
     let store = store.clone();
     let flows: StoredFlows = Arc::new(move || store.records());
     let mut names = std::iter::once(name.to_owned()).chain((2..20).map(|n| format!("{name}-{n}")));
-    names.find_map(|name| Control::listen(context.runtime, dir, &name, handle.clone(), Some(Arc::clone(&flows))).ok())
+    let listen = |name: String| Control::listen(context.runtime, dir, &name, handle.clone(), Some(Arc::clone(&flows))).ok();
+    let control = names.find_map(listen)?;
+    Some(qd_kit::files::CleanupGuard::new(dir.to_owned(), control))
 }
 
 async fn watch_config(source: Source, handle: EngineHandle<ProxyEngine>, session: SessionOptions, reporter: Reporter) {
-    let mut stamp = source.stamp();
+    let read_stamp = || {
+        let source = source.clone();
+        move || source.stamp()
+    };
+    let mut stamp = tokio::task::spawn_blocking(read_stamp()).await.unwrap_or_default();
+    let (mut check, mut was_hung) = (qd_core::BlockingPoll::default(), false);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let current = source.stamp();
+        let current = check.poll(read_stamp()).await;
+        let is_hung = check.is_hung();
+        if is_hung && !was_hung {
+            let message = "cannot check the configuration for changes: its file system does not respond";
+            reporter.send(Err(message.to_owned()));
+        }
+        was_hung = is_hung;
+        let Some(current) = current else { continue };
         // A file that is being rewritten briefly has no stamp.
         if current != stamp && current.is_some() {
             stamp = current;

@@ -199,7 +199,7 @@ impl SearchView {
             SearchAction::Save => cx.prompt(Prompt::new("save as: ", "", "a name for this search"), action),
             SearchAction::Show(tab) => {
                 if tab == SAVED_TAB {
-                    self.saved = self.store.saved();
+                    self.saved = self.read_store(super::SearchStore::saved)?;
                 }
                 cx.show_tab(tab);
             }
@@ -212,10 +212,10 @@ impl SearchView {
                 SearchAction::Delete(name),
             ),
             SearchAction::Delete(name) => {
-                self.store
-                    .forget(&name)
+                let (store, saved_name) = (self.store.clone(), name.clone());
+                qd_kit::files::write_with_timeout(&self.state_dir, move || store.forget(&saved_name))
                     .map_err(|error| format!("cannot delete the saved search {name}: {error}"))?;
-                self.saved = self.store.saved();
+                self.saved = self.read_store(super::SearchStore::saved)?;
             }
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Passes matches on: to an editor, another pane, a shell or the clipboard.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use qd_mux::{OnExit, PaneId, PaneSpec};
 use qd_pane::{
@@ -27,7 +27,8 @@ pub(super) struct Match {
     line: u64,
     /// Starts at 1.
     column: u64,
-    text: String,
+    /// `None` if its file system did not respond.
+    text: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -53,29 +54,34 @@ impl Match {
             Row::Line { place, text, .. } if *place == position => Some(text.clone()),
             _ => None,
         });
+        let (title, path) = (source.title(&group.name), source.path(&group.name));
+        let read_text = || {
+            let (source, name) = (Arc::clone(source), group.name.clone());
+            let read = move || Ok(source.again(&name).map(|text| text_of(&*text, entry)).unwrap_or_default());
+            qd_os::blocking::run(path.clone().unwrap_or_else(|| title.clone().into()), read).ok()
+        };
+        let text = listed.or_else(read_text);
         Some(Self {
             source: group.source,
-            title: source.title(&group.name),
-            path: source.path(&group.name),
+            title,
+            path,
             line: entry.line,
             column: entry.column + 1,
-            text: listed
-                .or_else(|| Some(text_of(&*source.again(&group.name)?, entry)))
-                .unwrap_or_default(),
+            text,
             name: group.name,
         })
     }
 
-    fn part(&self, part: MatchPart) -> String {
-        match part {
-            MatchPart::Path => self
-                .path
-                .as_ref()
-                .map_or_else(|| self.title.clone(), |path| path.display().to_string()),
-            MatchPart::Text => self.text.clone(),
-            MatchPart::Location => format!("{}:{}:{}", self.part(MatchPart::Path), self.line, self.column),
-            MatchPart::LocationAndText => format!("{}: {}", self.part(MatchPart::Location), self.text),
-        }
+    fn part(&self, part: MatchPart) -> Result<String, &'static str> {
+        let path = || self.path.as_ref().map_or_else(|| self.title.clone(), |path| path.display().to_string());
+        let location = || format!("{}:{}:{}", path(), self.line, self.column);
+        let text = || self.text.clone().ok_or("cannot read the line: its file system does not respond");
+        Ok(match part {
+            MatchPart::Path => path(),
+            MatchPart::Text => text()?,
+            MatchPart::Location => location(),
+            MatchPart::LocationAndText => format!("{}: {}", location(), text()?),
+        })
     }
 
     /// Decodes a name from [`qd_pane::part_id`].
@@ -136,18 +142,19 @@ impl SearchView {
                 session: String::from_utf8_lossy(&found.name).into_owned(),
                 at: qd_core::Timestamp(line().cast_signed()),
             },
-            Kind::History => PaneEvent::ToShell(found.text.trim().to_owned()),
+            Kind::History => PaneEvent::ToShell(found.part(MatchPart::Text)?.trim().to_owned()),
         })
     }
 
     /// Types a part of each match at a shell's prompt, without Enter.
     pub(super) fn send_to_shell(&mut self, part: MatchPart, cx: &mut Context) -> Result<(), &'static str> {
         let word = |found: &Match| match part {
-            MatchPart::Path => shell_quote(&found.part(part)),
-            _ => found.part(part).trim().to_owned(),
+            MatchPart::Path => found.part(part).map(|path| shell_quote(&path)),
+            _ => found.part(part).map(|text| text.trim().to_owned()),
         };
         let targets = self.list.targets(&self.snapshot())?;
-        let mut words = Vec::from_iter(targets.iter().map(word).filter(|word| !word.is_empty()));
+        let mut words = targets.iter().map(word).collect::<Result<Vec<_>, _>>()?;
+        words.retain(|word| !word.is_empty());
         words.dedup();
         if words.is_empty() {
             return Err("the line is empty");
@@ -159,7 +166,7 @@ impl SearchView {
 
     pub(super) fn copy(&self, part: MatchPart, cx: &mut Context) -> Result<(), &'static str> {
         let targets = self.list.targets(&self.snapshot())?;
-        let mut lines = Vec::from_iter(targets.iter().map(|found| found.part(part)));
+        let mut lines = targets.iter().map(|found| found.part(part)).collect::<Result<Vec<_>, _>>()?;
         lines.dedup();
         if lines.iter().any(|line| !line.is_empty()) {
             cx.emit(PaneEvent::Copied(lines.join("\n")));

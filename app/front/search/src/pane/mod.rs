@@ -150,6 +150,8 @@ struct SearchView {
     /// Whether Enter came in the picker before the query's first match.
     opens_first_match: bool,
     root: PathBuf,
+    /// The directory of `store`.
+    state_dir: PathBuf,
     store: SearchStore,
     saved: Vec<SavedSearch>,
     query: Query,
@@ -172,6 +174,7 @@ struct SearchView {
 impl SearchView {
     fn start(supervisor: &Supervisor, wake: Wake, config: Config, root: PathBuf) -> Result<Self, Refused> {
         let store = SearchStore::new(&config.state);
+        let state_dir = config.state.clone();
         let policy = Policy {
             stop_deadline: STOP_TIMEOUT,
             ..Policy::default()
@@ -186,6 +189,7 @@ impl SearchView {
             wants_to_close: false,
             opens_first_match: false,
             root,
+            state_dir,
             store,
             saved: Vec::new(),
             query: Query::default(),
@@ -204,6 +208,13 @@ impl SearchView {
 
     fn snapshot(&self) -> Arc<Snapshot> {
         self.handle.snapshot()
+    }
+
+    /// Reads the history or the saved searches.
+    fn read_store<T: Send + 'static>(&self, read: fn(&SearchStore) -> T) -> Result<T, Refused> {
+        let store = self.store.clone();
+        qd_os::blocking::run(&self.state_dir, move || Ok(read(&store)))
+            .map_err(|error| Refused(format!("cannot read {}: {error}", self.state_dir.display())))
     }
 
     /// Sends a command whose result appears in a later snapshot.
@@ -368,8 +379,8 @@ impl View for SearchView {
         match (action, text.trim()) {
             (SearchAction::Save, "") => return Err("a name is required".into()),
             (SearchAction::Save, name) => {
-                self.store
-                    .save(name, &self.query)
+                let (store, saved_name, query) = (self.store.clone(), name.to_owned(), self.query.clone());
+                qd_kit::files::write_with_timeout(&self.state_dir, move || store.save(&saved_name, &query))
                     .map_err(|error| format!("cannot save the search: {error}"))?;
                 cx.info(format!("saved as {name}; ' lists the saved searches"));
             }

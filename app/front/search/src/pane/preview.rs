@@ -1,11 +1,14 @@
 //! The preview of the file around the selected match.
 
-use std::sync::Arc;
+use std::{
+    io::{self, Read},
+    sync::Arc,
+};
 
 use qd_kit::{Canvas, indent, row_at};
 use qd_pane::Refused;
 use qd_preview::mark;
-use qd_search_live::Position;
+use qd_search_live::{Haystack, Position, Source};
 use qd_tty::Rect;
 use qd_ui::Role;
 
@@ -13,6 +16,22 @@ use super::{SearchView, Snapshot, source};
 
 /// The most matches that are highlighted in the selected line.
 const MAX_MARKS: usize = 100;
+
+/// A haystack that is looked up on the preview's thread, because some sources read files for that.
+struct LazyHaystack {
+    source: Arc<dyn Source>,
+    id: Vec<u8>,
+}
+
+impl Haystack for LazyHaystack {
+    fn id(&self) -> &[u8] {
+        &self.id
+    }
+
+    fn open(&self, at: u64) -> io::Result<Box<dyn Read + Send>> {
+        self.source.again(&self.id).ok_or(io::ErrorKind::NotFound)?.open(at)
+    }
+}
 
 pub(super) struct Preview {
     lines: qd_preview::Preview,
@@ -31,7 +50,11 @@ impl Preview {
         let source = source(snapshot, group.source)?;
         let entries = snapshot.results.entries(group.id, position.line.unwrap_or(0), 1);
         let line = entries.first()?.line;
-        let (haystack, path) = (source.again(&group.name)?, source.path(&group.name));
+        let path = source.path(&group.name);
+        let haystack = Arc::new(LazyHaystack {
+            source: Arc::clone(source),
+            id: group.name.clone(),
+        });
         self.lines.request((snapshot.number, group.id), line, haystack, path);
         self.requested = Some((key, line));
         Some(line)

@@ -115,13 +115,14 @@ impl SearchView {
         if !self.query.text.is_empty() {
             self.history_index = None;
             let (store, query) = (self.store.clone(), self.query.clone());
+            let dir = self.state_dir.clone();
             let thread = std::thread::Builder::new().name("qd-search-keep".into());
-            let _ = thread.spawn(move || store.remember(&query));
+            let _ = thread.spawn(move || qd_os::remote::check(&dir).and_then(|()| store.remember(&query)));
         }
     }
 
-    pub(super) fn recall(&mut self, is_back: bool) -> Result<(), &'static str> {
-        let history = self.store.history();
+    pub(super) fn recall(&mut self, is_back: bool) -> Result<(), qd_pane::Refused> {
+        let history = self.read_store(super::SearchStore::history)?;
         let skipped = usize::from(history.last() == Some(&self.query));
         let index = match (self.history_index, is_back) {
             (None, true) => Some(history.len().saturating_sub(1 + skipped)),

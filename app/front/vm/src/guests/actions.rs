@@ -193,7 +193,9 @@ impl GuestsView {
                 .sockets
                 .as_ref()
                 .ok_or("the session has no directory for sockets")?;
-            let relay = self.relay.take().map_or_else(|| ConsoleRelay::start(sockets), Ok);
+            let dir = sockets.clone();
+            let start = || qd_os::blocking::run(sockets, move || ConsoleRelay::start(&dir));
+            let relay = self.relay.take().map_or_else(start, Ok);
             let relay = self
                 .relay
                 .insert(relay.map_err(|error| format!("cannot relay the console: {error}"))?);

@@ -151,7 +151,7 @@ impl RootWorker {
 pub(super) struct ConsoleRelay {
     pub(super) path: PathBuf,
     listener: std::os::unix::net::UnixListener,
-    _file: SocketGuard,
+    _file: qd_kit::files::CleanupGuard<SocketGuard>,
 }
 
 impl ConsoleRelay {
@@ -174,9 +174,9 @@ impl ConsoleRelay {
             }
         })?;
         Ok(Self {
+            _file: qd_kit::files::CleanupGuard::new(path.clone(), file),
             path,
             listener,
-            _file: file,
         })
     }
 }

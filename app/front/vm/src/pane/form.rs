@@ -32,7 +32,8 @@ const FIELDS: [Field; 8] = [
 const DEFAULTS: [&str; 8] = ["vm", "", "", "", "", "1", "256M", ""];
 
 pub(super) fn new(base_dir: &Path, state_dir: &Path) -> Form {
-    let text = std::fs::read_to_string(state_dir.join(LAST_VALUES_FILE)).unwrap_or_default();
+    let path = state_dir.join(LAST_VALUES_FILE);
+    let text = qd_os::blocking::run(state_dir, move || std::fs::read_to_string(path)).unwrap_or_default();
     let last: Vec<String> = serde_json::from_str(&text).unwrap_or_default();
     let mut form = Form::new("new machine", &FIELDS, base_dir.to_owned());
     for (index, (field, default)) in FIELDS.iter().zip(DEFAULTS).enumerate() {
@@ -75,8 +76,8 @@ pub(super) fn parse(form: &Form, base_dir: &Path) -> Result<(VmSpec, QuickConfig
     let drives = config.drives.iter().map(|it| it.strip_suffix(":ro").unwrap_or(it));
     let boot_files = [config.kernel.as_str()].into_iter().chain(config.initrd.as_deref());
     for file in boot_files.chain(drives).filter(|file| !file.is_empty()) {
-        qd_os::blocking::check_responds(file)
-            .and_then(|()| std::fs::File::open(file))
+        let path = file.to_owned();
+        qd_os::blocking::run(file, move || std::fs::File::open(path).map(drop))
             .map_err(|e| format!("cannot open {file}: {e}"))?;
     }
     Ok((spec, config))
@@ -86,8 +87,11 @@ pub(super) fn save(form: &Form, state_dir: &Path) -> std::io::Result<()> {
     let values = Vec::from_iter(form.values().map(|(_, value)| value));
     let path = state_dir.join(LAST_VALUES_FILE);
     let text = serde_json::json!(values).to_string();
-    qd_os::private::create_dir_all(state_dir)?;
-    atomic::write(&path, path.with_extension("new"), text.as_bytes(), Fsync::Skip)
+    let dir = state_dir.to_owned();
+    qd_kit::files::write_with_timeout(state_dir, move || {
+        qd_os::private::create_dir_all(&dir)?;
+        atomic::write(&path, path.with_extension("new"), text.as_bytes(), Fsync::Skip)
+    })
 }
 
 #[cfg(test)]

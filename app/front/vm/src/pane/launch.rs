@@ -54,10 +54,13 @@ impl Preparation {
     }
 }
 
-/// Returns whether a machine needs the thread, as it also does if reading a drive here could stall the screen.
+/// Returns whether a machine needs the thread, as it also does if a drive does not respond.
 pub(super) fn needs_preparation(config: &QuickConfig) -> bool {
-    let is_remote = |drive: &String| qd_os::blocking::remote_mount(drive.as_ref()).is_some();
-    config.drives.iter().any(is_remote) || disk_image::needs_preparation(config)
+    let Some(first_drive) = config.drives.first() else {
+        return false;
+    };
+    let config = config.clone();
+    qd_os::blocking::run(first_drive, move || Ok(disk_image::needs_preparation(&config))).unwrap_or(true)
 }
 
 impl VmView {

@@ -202,7 +202,7 @@ impl FlowBrowser {
                 let problem = decode_side(&mut record, *side);
                 let redacted = redact_flow(&record).value;
                 let body = &redacted.message(*side).body;
-                write_new(&path, body)?;
+                write_new(&path, body.to_vec())?;
                 let written = format!("wrote {} to {}", qd_core::Bytes(body.len() as u64), path.display());
                 match problem {
                     Some(problem) => cx.error(format!("the body is {problem}; {written}")),
@@ -243,20 +243,23 @@ impl FlowBrowser {
         let flows = Vec::from_iter(live.finished.iter().chain(&live.running));
         let records = flows.iter().flat_map(|flow| flow.records());
         let file = har_file(records.map(|record| har_entry(&record))).map_err(qd_pane::view::refused)?;
-        write_new(&path, file.value.as_bytes())?;
+        write_new(&path, file.value.into_bytes())?;
         let count = flows.iter().filter(|flow| flow.is_http()).count();
         let (redacted, flows) = (qd_redact::summary(file.count), plural(count as u64, "flow"));
         Ok(format!("{redacted}; wrote {flows} to {}", path.display()))
     }
 }
 
-fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Refused> {
-    let failure = |error: &dyn std::fmt::Display| Refused(format!("cannot write {}: {error}", path.display()));
-    qd_os::blocking::check_responds(path).map_err(|error| failure(&error))?;
-    if path.exists() {
-        return Err(failure(&"the file already exists"));
-    }
-    qd_os::private::write(path, bytes).map_err(|error| failure(&error))
+fn write_new(path: &Path, bytes: Vec<u8>) -> Result<(), Refused> {
+    let file = path.to_owned();
+    let write = move || {
+        if file.exists() {
+            return Err(std::io::Error::other("the file already exists"));
+        }
+        qd_os::private::write(&file, &bytes)
+    };
+    let written = qd_kit::files::write_with_timeout(path, write);
+    written.map_err(|error| Refused(format!("cannot write {}: {error}", path.display())))
 }
 
 fn on_flow<V: FlowView>(spec: ActionSpec<V::Action>, cx: &Context<V>) -> ActionSpec<V::Action> {
