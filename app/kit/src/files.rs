@@ -70,7 +70,11 @@ mod tests {
     fn a_write_that_times_out_is_not_reported_as_undone() {
         let (_release, released) = mpsc::channel::<()>();
         let error = write_with_timeout("/blocked/export", move || Ok(released.recv())).unwrap_err();
-        assert!(error.to_string().ends_with("does not respond; the write may finish later"));
+        assert!(
+            error
+                .to_string()
+                .ends_with("does not respond; the write may finish later")
+        );
     }
 
     #[test]

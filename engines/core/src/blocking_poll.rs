@@ -41,7 +41,8 @@ impl<T: Send + 'static> BlockingPoll<T> {
     /// Returns whether a call has been running for so long that its file system does not respond.
     #[must_use]
     pub fn is_hung(&self) -> bool {
-        let is_overdue = |(task, started): &(JoinHandle<T>, Instant)| !task.is_finished() && started.elapsed() >= TIMEOUT;
+        let is_overdue =
+            |(task, started): &(JoinHandle<T>, Instant)| !task.is_finished() && started.elapsed() >= TIMEOUT;
         self.running.as_ref().is_some_and(is_overdue)
     }
 }

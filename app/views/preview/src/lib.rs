@@ -105,7 +105,8 @@ impl Preview {
 
 fn read(haystack: &dyn Haystack, path: Option<&Path>) -> Result<String, String> {
     // A hung file would block the previews of all others.
-    path.map_or(Ok(()), qd_os::remote::check).map_err(|error| error.to_string())?;
+    path.map_or(Ok(()), qd_os::remote::check)
+        .map_err(|error| error.to_string())?;
     match whole(haystack, MAX_FILE_BYTES).map_err(|error| error.to_string())? {
         (_, true) => Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)),
         (bytes, false) if bytes.contains(&0) => Err("binary file".to_owned()),

@@ -50,7 +50,9 @@ pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError
     let partial = qd_os::atomic::unique_path(path);
     let staged_path = partial.clone();
     let staged = tokio::task::spawn_blocking(move || StagedFile::create(staged_path)).await;
-    let staged = staged.unwrap_or_else(|error| Err(error.into())).map_err(failed(&partial))?;
+    let staged = staged
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(failed(&partial))?;
     let saved = write(client, staged.file(), &partial).await?;
     let destination = path.to_owned();
     let commit = tokio::task::spawn_blocking(move || staged.commit(&destination, Fsync::Skip));

@@ -441,7 +441,14 @@ impl Proxy {
     pub fn reload_certificates(&self) -> Vec<(String, Result<(), TlsError>)> {
         let mut results = Vec::new();
         // The files may hang, so the listeners are not locked while they are read.
-        let states = Vec::from_iter(self.0.shared.slots.lock().iter().map(|(name, slot)| (name.clone(), slot.state.load_full())));
+        let states = Vec::from_iter(
+            self.0
+                .shared
+                .slots
+                .lock()
+                .iter()
+                .map(|(name, slot)| (name.clone(), slot.state.load_full())),
+        );
         for (name, state) in states {
             if let Some(result) = state.tls.as_ref().and_then(|t| t.look()) {
                 results.push((format!("listener `{name}`"), result));

@@ -246,7 +246,12 @@ impl AccessLogs {
             .iter()
             .filter(|it| it.source.has_access_name())
             .filter_map(problem);
-        let hung = |path: &LogPath| ("log hangs", format!("cannot read {}: its file system does not respond", path.label));
+        let hung = |path: &LogPath| {
+            (
+                "log hangs",
+                format!("cannot read {}: its file system does not respond", path.label),
+            )
+        };
         tails
             .chain(self.hung.iter().map(hung))
             .chain(self.unreachable.iter().filter(|it| it.has_access_name()).map(denied))

@@ -89,7 +89,13 @@ fn responds(path: &Path) -> bool {
 
 /// Returns the entries of a directory, and of those of its subdirectories that respond.
 fn candidates(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    entries(directory).flat_map(|path| responds(&path).then(|| entries(&path)).into_iter().flatten().chain([path]))
+    entries(directory).flat_map(|path| {
+        responds(&path)
+            .then(|| entries(&path))
+            .into_iter()
+            .flatten()
+            .chain([path])
+    })
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -276,7 +282,9 @@ impl LogView {
             let Some(follower) = &view.follower else { return Ok(()) };
             if view.is_in_use(follower, cx) {
                 // The user has turned to the previous log meanwhile, so the target is handled again later.
-                view.follower.iter_mut().for_each(|follower| follower.target = Arc::default());
+                view.follower
+                    .iter_mut()
+                    .for_each(|follower| follower.target = Arc::default());
                 return Ok(());
             }
             let (logs, feeds) = match opened {

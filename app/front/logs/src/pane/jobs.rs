@@ -157,7 +157,9 @@ fn export_format(path: &Path) -> ExportFormat {
 
 fn create_private(path: &Path) -> io::Result<File> {
     let file = path.to_owned();
-    write_with_timeout(path, move || qd_os::private::options().write(true).create_new(true).open(file))
+    write_with_timeout(path, move || {
+        qd_os::private::options().write(true).create_new(true).open(file)
+    })
 }
 
 /// Moves a complete export to its path. A failed one is removed.
@@ -171,7 +173,8 @@ fn finish_export(result: Result<u64, Error>, output: &Path, path: &Path) -> Resu
         let renamed = result.and_then(|lines| fs::rename(&from, to).map(|()| lines));
         Ok(renamed.inspect_err(|_| drop(fs::remove_file(&from))))
     };
-    let finished = write_with_timeout(path, finish).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    let finished =
+        write_with_timeout(path, finish).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     finished.map_err(|error| format!("nothing was written: {error}"))
 }
 
@@ -385,7 +388,9 @@ impl LogView {
     fn check_not_source(&self, path: &Path) -> Fallible {
         let (file, snapshot) = (path.to_owned(), self.snapshot());
         let is_source = move || {
-            let Ok(real) = file.canonicalize() else { return Ok(false) };
+            let Ok(real) = file.canonicalize() else {
+                return Ok(false);
+            };
             // A source on another mount is another file, and that mount may hang.
             let mount = RemoteMount::containing(&real);
             let sources = snapshot.sources.iter().map(|source| Path::new(&source.name));

@@ -195,7 +195,11 @@ impl LogView {
     pub(super) fn hung_mounts(&self) -> Vec<PathBuf> {
         let mut mounts = self.logs.hung_mounts();
         let follower = self.follower.as_ref();
-        mounts.extend(follower.into_iter().flat_map(|follower| follower.hung_mounts(&self.locations)));
+        mounts.extend(
+            follower
+                .into_iter()
+                .flat_map(|follower| follower.hung_mounts(&self.locations)),
+        );
         mounts.sort();
         mounts.dedup();
         mounts

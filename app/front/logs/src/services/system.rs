@@ -84,10 +84,11 @@ fn is_hung(path: &Path) -> bool {
 }
 
 fn is_current(path: &Path) -> bool {
-    is_hung(path) || files::metadata(path).is_ok_and(|info| {
-        let age = info.modified.and_then(|time| time.elapsed().ok());
-        info.is_dir || info.len > 0 && age.unwrap_or_default() < MAX_LOG_AGE
-    })
+    is_hung(path)
+        || files::metadata(path).is_ok_and(|info| {
+            let age = info.modified.and_then(|time| time.elapsed().ok());
+            info.is_dir || info.len > 0 && age.unwrap_or_default() < MAX_LOG_AGE
+        })
 }
 
 pub(super) fn add_logs(catalog: &mut ServiceCatalog) {

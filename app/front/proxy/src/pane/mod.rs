@@ -271,7 +271,8 @@ fn listen_for_control(
     let store = store.clone();
     let flows: StoredFlows = Arc::new(move || store.records());
     let mut names = std::iter::once(name.to_owned()).chain((2..20).map(|n| format!("{name}-{n}")));
-    let listen = |name: String| Control::listen(context.runtime, dir, &name, handle.clone(), Some(Arc::clone(&flows))).ok();
+    let listen =
+        |name: String| Control::listen(context.runtime, dir, &name, handle.clone(), Some(Arc::clone(&flows))).ok();
     let control = names.find_map(listen)?;
     Some(qd_kit::files::CleanupGuard::new(dir.to_owned(), control))
 }

@@ -57,7 +57,12 @@ impl Match {
         let (title, path) = (source.title(&group.name), source.path(&group.name));
         let read_text = || {
             let (source, name) = (Arc::clone(source), group.name.clone());
-            let read = move || Ok(source.again(&name).map(|text| text_of(&*text, entry)).unwrap_or_default());
+            let read = move || {
+                Ok(source
+                    .again(&name)
+                    .map(|text| text_of(&*text, entry))
+                    .unwrap_or_default())
+            };
             qd_os::blocking::run(path.clone().unwrap_or_else(|| title.clone().into()), read).ok()
         };
         let text = listed.or_else(read_text);
@@ -73,9 +78,17 @@ impl Match {
     }
 
     fn part(&self, part: MatchPart) -> Result<String, &'static str> {
-        let path = || self.path.as_ref().map_or_else(|| self.title.clone(), |path| path.display().to_string());
+        let path = || {
+            self.path
+                .as_ref()
+                .map_or_else(|| self.title.clone(), |path| path.display().to_string())
+        };
         let location = || format!("{}:{}:{}", path(), self.line, self.column);
-        let text = || self.text.clone().ok_or("cannot read the line: its file system does not respond");
+        let text = || {
+            self.text
+                .clone()
+                .ok_or("cannot read the line: its file system does not respond")
+        };
         Ok(match part {
             MatchPart::Path => path(),
             MatchPart::Text => text()?,
@@ -166,7 +179,10 @@ impl SearchView {
 
     pub(super) fn copy(&self, part: MatchPart, cx: &mut Context) -> Result<(), &'static str> {
         let targets = self.list.targets(&self.snapshot())?;
-        let mut lines = targets.iter().map(|found| found.part(part)).collect::<Result<Vec<_>, _>>()?;
+        let mut lines = targets
+            .iter()
+            .map(|found| found.part(part))
+            .collect::<Result<Vec<_>, _>>()?;
         lines.dedup();
         if lines.iter().any(|line| !line.is_empty()) {
             cx.emit(PaneEvent::Copied(lines.join("\n")));
