@@ -62,8 +62,10 @@ fn steps_keep_the_notes_in_order_and_are_reported() {
     });
     assert!(steps[0].starts_with("the clock was set forward by 410d"), "{steps:?}");
     assert!(steps[1].starts_with("the clock was set back by 400d"), "{steps:?}");
-    let changes = house.ok(&["host", "changes", "kind:clock"]);
-    assert!(changes.contains("set back by 400d"), "{changes}");
+    until("the session has stored the steps for other commands", || {
+        let changes = house.ok(&["host", "changes", "--filter", "kind:clock"]);
+        changes.contains("clock set back by 400d").then_some(())
+    });
 
     set_clocks(&house, 0, 2);
     house.act("note later");

@@ -1,5 +1,7 @@
 //! Records steps of the wall clock, and adds them to the state directory's clock history.
 
+use std::time::Duration;
+
 use qd_core::{HumanDuration, Severity};
 use qd_os::clock::{ClockFile, ClockReading};
 
@@ -20,10 +22,11 @@ impl Records {
         store_readings(vec![before, now], settings);
         // Times only increase after a keyframe, so output would keep the old time after a step back.
         self.request_keyframes();
+        let size = Duration::from_secs_f64(step.size.as_secs_f64().round());
         let record = (self.outlet.record(Severity::Warn))
             .field("event", "clock-step")
             .field("direction", if step.is_forward { "forward" } else { "back" })
-            .field("duration", step.size)
+            .field("duration", size)
             .body(format!("the clock was {}", step.describe(HumanDuration)));
         self.outlet.publish([record.finish()]);
     }
