@@ -175,7 +175,7 @@ def check_stranger() -> None:
         wait_for_verdict(etcd, "yes", text, USER="root:secret", ENDPOINTS=",".join(endpoints))
     until("the snapshot", lambda: run(etcd, "snapshot save stranger.db", None, USER="root:secret").returncode == 0)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{other.urls[0]}/metrics") as response:
-        calls = dict(re.findall(r'grpc_server_started_total\{grpc_method="(\w+)".* (\d+)', response.read().decode()))
+        calls = dict(re.findall(r'grpc_server_started_total\{grpc_method="(\w+)".*etcdserverpb.* (\d+)', response.read().decode()))
     assert calls["Watch"] != "0" and calls["Authenticate"] == calls["Snapshot"] == "0", calls
     both = f"{other.urls[0]},{etcd.urls[0]}"
     until("the mismatch", lambda: "cluster ID mismatch" in run(etcd, "health", None, USER="root:secret", ENDPOINTS=both).stdout)

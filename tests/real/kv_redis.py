@@ -207,7 +207,8 @@ def check_replica_with_password() -> None:
     replica = Server(f"requirepass {PASSWORD}", f"masterauth {PASSWORD}", f"replicaof 127.0.0.1 {primary.port}")
     primary.wait("state=online", "-a", PASSWORD, "info")
     replica.wait("master_link_status:up", "-a", PASSWORD, "info")
-    for named, flags, states in [(primary, [], ["up", "unknown"]), (primary, ["--send-login-to", replica.address], ["up", "up"]),
+    for named, flags, states in [(primary, [], ["up", "unknown"]),
+                                 (f"localhost:{primary.port}", ["--send-login-to", replica.address], ["up", "up"]),
                                  (primary, ["--node", replica.address], ["up", "up"]), (f"localhost:{replica.port}", [], ["up", "up"])]:
         status = expect(named, "yes", flags=flags, REDISCLI_AUTH=PASSWORD)
         assert [node["state"] for node in status["members"]] == states, status

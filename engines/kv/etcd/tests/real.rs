@@ -426,7 +426,7 @@ async fn a_cluster_that_takes_over_the_address_of_a_member_gets_no_request() {
     let url = etcd.url(2);
     let is_rechecked = |_: &ClusterStatus| calls(&url, "Watch") >= Some(2);
     let status = kv.until(&etcd, "two checks", is_rechecked).await;
-    assert_eq!(calls(&url, "Status"), Some(0));
+    assert_eq!((calls(&url, "MemberList"), calls(&url, "Range")), (Some(0), Some(0)));
     assert_eq!(
         Vec::from_iter(status.nodes.iter().map(|node| node.name.as_str())),
         ["n1", "n2", "n3"]

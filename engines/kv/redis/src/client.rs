@@ -222,6 +222,7 @@ impl Client {
                 let (address, sample) = unverified.remove(index);
                 add_sample(address, sample, &mut samples, &mut aliases);
             }
+            merge_primary_aliases(&mut samples, &mut aliases);
             drop_other_masters(seed, &mut samples, known);
             let mut named = BTreeSet::new();
             for peer in samples.values_mut().flat_map(Sample::peers_mut) {
@@ -288,6 +289,28 @@ fn add_sample(
         aliases.insert(announced, (address.clone(), run_id));
     }
     samples.insert(address, sample);
+}
+
+/// Merges an address that got no login into the node that it stands for: the one that lists a replica of that address.
+fn merge_primary_aliases(samples: &mut BTreeMap<Address, Sample>, aliases: &mut BTreeMap<Address, (Address, String)>) {
+    let is_withheld = |address: &&Address| {
+        let sample = samples.get(*address);
+        sample.is_some_and(|sample| sample.error == Some(Error::LoginWithheld))
+    };
+    let mut found = Vec::new();
+    for (address, primary) in samples.iter() {
+        let replicas = primary.replicas.iter().filter_map(|entry| samples.get(&entry.address));
+        for alias in replicas
+            .filter_map(|replica| replica.primary.as_ref())
+            .filter(is_withheld)
+        {
+            found.push((alias.clone(), (address.clone(), primary.info.text("run_id").to_owned())));
+        }
+    }
+    for (alias, node) in found {
+        samples.remove(&alias);
+        aliases.insert(alias, node);
+    }
 }
 
 /// Removes the masters that only other Sentinels monitor. They belong to other deployments, and must not get the login.
