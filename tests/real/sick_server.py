@@ -25,7 +25,8 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 # The executable is mounted here, since other users must run it and /tmp may be covered.
 PROGRAM = "/run/qd"
 LOG = "/run/app.log"
-ENV = {"PATH": "/usr/bin:/bin:/usr/sbin:/sbin", "HOME": "/run/home", "SHELL": "/bin/sh", "TERM": "xterm", "LANG": "C.UTF-8",
+SYSTEM_PATH = "/usr/bin:/bin:/usr/sbin:/sbin"
+ENV = {"PATH": SYSTEM_PATH, "HOME": "/run/home", "SHELL": "/bin/sh", "TERM": "xterm", "LANG": "C.UTF-8",
        "QD_HOST_TRACE": "off"}
 
 
@@ -59,7 +60,7 @@ def ok(*arguments: str, prefix: tuple[str, ...] = ()) -> Result:
 
 
 def tmux(*arguments: str) -> str:
-    return subprocess.run(["tmux", "-u", "-S", "/run/tmux", "-f", "/dev/null", *arguments], env={**ENV, "HOME": "/run"},
+    return subprocess.run(["tmux", "-u", "-S", "/run/tmux", "-f", "/dev/null", *arguments], env={**ENV, "HOME": "/run", "PATH": SYSTEM_PATH},
                           capture_output=True, text=True, timeout=TIMEOUT).stdout
 
 
@@ -167,11 +168,14 @@ def tools_with_few_threads() -> None:
     def top() -> None:
         assert f"{PROGRAM} top" in ok("top", prefix=as_user(4, 1)).stdout
 
+    def logs() -> None:
+        assert "quota" in ok("logs", "query", LOG, prefix=as_user(7, 4)).stdout
+
     os.mkdir("/run/share")
     with hung("/run/share"):
-        side_by_side(lambda: why(0, 1), lambda: why(1, 2), lambda: why(2, 5), findings, top,
+        side_by_side(logs, lambda: why(0, 1), lambda: why(1, 2), lambda: why(2, 5), findings, top,
                      lambda: check_screen("top", "PID", "ulimit -u", prefix=as_user(5, 1)),
-                     lambda: check_screen("top", "PID", "\u256d", prefix=as_user(6, 18)))
+                     lambda: check_screen("top", "PID", "\u256d", prefix=as_user(6, 23)))
 
 
 def sessions_with_few_threads() -> None:
@@ -236,6 +240,8 @@ def run_inside(name: str) -> None:
     program = os.open(QD, os.O_PATH)
     shell("ip link set lo up; mount -t tmpfs none /var/log; mount -t tmpfs none /run; mkdir /run/home; touch /run/qd;"
           f"mount --no-canonicalize --bind /proc/{os.getpid()}/fd/{program} /run/qd; echo 'ERROR quota exceeded' >{LOG}")
+    # Sockets go there, and `qd kill --all` must see only this case's.
+    shell("for dir in /tmp /var/tmp /dev/shm; do mount -t tmpfs none $dir; done")
     os.chdir("/")
     CASES[name]()
 

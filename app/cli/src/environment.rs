@@ -1,6 +1,7 @@
 //! Takes hung directories out of the environment of the commands that examine a sick machine.
 //!
-//! `PATH` often begins in the home directory, where starting `journalctl` or `systemctl` would then block.
+//! `PATH` often begins in the home directory, where starting `journalctl` or `systemctl` would then block. The
+//! settings of other programs, such as Docker's, are there too.
 
 use std::{
     env,
@@ -13,6 +14,7 @@ use qd_command::output::print_stderr;
 use qd_os::{
     mounts,
     process::{Field, Stat},
+    xdg,
 };
 
 /// Returns whether a command only examines. Others start sessions or services, which would keep the changed variables.
@@ -47,15 +49,30 @@ fn usable_temp_dir() -> Option<OsString> {
     Some(usable.unwrap_or_else(|| mounts::NO_DIRECTORY.into()).into())
 }
 
-/// Changes `PATH` and `TMPDIR` if they name directories that hang, and reports that.
+/// Returns the variables that replace a `HOME` that hangs.
+fn without_hung_home() -> Vec<(&'static str, OsString)> {
+    if env::var_os("HOME").is_none_or(|home| responds("HOME", Path::new(&home))) {
+        return Vec::new();
+    }
+    // qd's own directories stay: they identify the user's sessions, and their readers report that they hang.
+    let keep = |base: xdg::BaseDir| Some((base.variable(), base.find()?.into_os_string()));
+    let mut variables = Vec::from_iter([xdg::CONFIG, xdg::STATE].into_iter().filter_map(keep));
+    variables.push(("HOME", mounts::NO_DIRECTORY.into()));
+    variables
+}
+
+/// Changes `HOME`, `PATH` and `TMPDIR` if they name directories that hang, and reports that.
 #[allow(unsafe_code, reason = "changes the environment")]
 pub(crate) fn avoid_hung_directories(matches: &ArgMatches) {
     if !only_examines(matches) {
         return;
     }
+    let mut changes = without_hung_home();
+    changes.extend(usable_path().map(|path| ("PATH", path)));
+    changes.extend(usable_temp_dir().map(|dir| ("TMPDIR", dir)));
     let is_only_thread = || Stat::read(std::process::id()).is_some_and(|stat| stat.get(Field::Threads) == Some(1_u32));
-    for (name, value) in [("PATH", usable_path()), ("TMPDIR", usable_temp_dir())] {
-        if let Some(value) = value.filter(|_| is_only_thread()) {
+    if !changes.is_empty() && is_only_thread() {
+        for (name, value) in changes {
             // SAFETY: this is the only thread.
             unsafe { env::set_var(name, value) };
         }

@@ -9,7 +9,7 @@ use crate::{Cli, Failure, control, session};
 
 const NO_TOOLS: &str = "full-screen views are unsupported in this program";
 /// The processes and threads of a tool's client, server, recorder and engine.
-const TOOL_TASKS: u64 = 14;
+const TOOL_TASKS: u64 = 20;
 
 /// Starts and attaches to sessions. The program supplies it, so that fronts do not depend on the server or the client.
 pub trait Launcher: std::fmt::Debug + Sync {

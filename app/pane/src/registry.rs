@@ -49,8 +49,8 @@ extension! {
     }
 }
 
-/// With fewer processes and threads left, the runtime and one engine would take those that a shell needs for a command.
-const MIN_ENGINE_TASKS: u64 = 8;
+/// With fewer processes and threads left, the host and log panes would take those that a shell needs for a command.
+const MIN_ENGINE_TASKS: u64 = 14;
 
 /// Whether the `test` kind, which crashes on request, is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -300,7 +300,7 @@ impl PaneRegistry {
         }
         if let Some(shortage) = qd_os::tasks::fewer_than(MIN_ENGINE_TASKS) {
             return Err(Refused(format!(
-                "cannot start the engines: {shortage}, which are left to the shells"
+                "cannot start the engines: {shortage}, and the shells come first"
             )));
         }
         let runtime = crate::start_runtime("qd-engines", 2)

@@ -198,7 +198,7 @@ impl View {
             .name("logs-job".to_owned())
             .spawn(work)
             .map_err(|error| Error::Io {
-                path: "a thread".into(),
+                path: "the logs without another thread".into(),
                 error,
             })?;
         Ok(Job { slot })

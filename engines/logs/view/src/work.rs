@@ -47,8 +47,9 @@ pub(crate) fn start(view: &Arc<Shared>) -> std::io::Result<()> {
     };
     spawn("logs-index", |view| worker(view))?;
     spawn("logs-follow", follow)?;
-    // Further workers only make it faster.
-    for _ in 1..THREADS {
+    // Further workers only make it faster, and a query or a search needs a thread too.
+    let workers = if qd_os::tasks::shortage().is_some() { 1 } else { THREADS };
+    for _ in 1..workers {
         let _refused = spawn("logs-index", |view| worker(view));
     }
     Ok(())

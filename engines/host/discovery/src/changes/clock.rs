@@ -37,6 +37,8 @@ pub(super) fn stored_steps(now: ClockReading) -> std::io::Result<Vec<Change>> {
     let Some(directory) = qd_os::xdg::STATE.find().map(|state| state.join("quarterdeck")) else {
         return Ok(Vec::new());
     };
+    // A thread that blocks on a FUSE mount would keep a command from exiting.
+    qd_os::mounts::check(&directory)?;
     let file = qd_os::blocking::run(directory.clone(), move || Ok(ClockFile::in_directory(&directory)))?;
     Ok(past_steps(&file.into_history(now), now))
 }
