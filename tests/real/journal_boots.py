@@ -75,6 +75,6 @@ finally:
 # A start time reaches back beyond the last 10,000 entries.
 log(THIS_BOOT, "noise", *["noise"] * 10_000)
 log(THIS_BOOT, "shop", "last")
-with following("journal://", "--since", "1d", "--filter", "unit:shop.service"):
+with following("journal://", "--since", "1d", "--filter", "journal.unit:shop.service"):
     expect("serving", "out-of-memory", "restarted", "ready", "last")
 print("ok")

@@ -89,7 +89,11 @@ pub(crate) fn is_needed(head: &[u8], chosen: Option<&'static Encoding>) -> io::R
 /// Whether a file that starts with `head` may be a log, whatever its name.
 pub(crate) fn is_text(head: &[u8]) -> bool {
     let start = head.iter().position(|c| *c != 0).unwrap_or(head.len());
-    compression(head).is_some() || encoding(head, None).is_some() || start < head.len() && !head[start..].contains(&0)
+    let text = &head[start..];
+    let (lines, rest) = text.split_at(memchr(0, text).unwrap_or(text.len()));
+    // A hole may follow the first lines.
+    let is_hole = lines.ends_with(b"\n") && rest.starts_with(&[0; qd_os::sparse::MIN_HOLE_BYTES]);
+    compression(head).is_some() || encoding(head, None).is_some() || !lines.is_empty() && (rest.is_empty() || is_hole)
 }
 
 /// Returns the first bytes of a stream, and the whole stream. It waits only for as much as a signature or one line needs.
