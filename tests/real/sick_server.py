@@ -60,7 +60,8 @@ def ok(*arguments: str, prefix: tuple[str, ...] = ()) -> Result:
 
 
 def tmux(*arguments: str) -> str:
-    return subprocess.run(["tmux", "-u", "-S", "/run/tmux", "-f", "/dev/null", *arguments], env={**ENV, "HOME": "/run", "PATH": SYSTEM_PATH},
+    environment = {**ENV, "HOME": "/run", "PATH": SYSTEM_PATH}
+    return subprocess.run(["tmux", "-u", "-S", "/run/tmux", "-f", "/dev/null", *arguments], env=environment,
                           capture_output=True, text=True, timeout=TIMEOUT).stdout
 
 
