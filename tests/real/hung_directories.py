@@ -138,7 +138,11 @@ def check_running_session(account: Account) -> None:
 
 
 def check_new_session(account: Account) -> None:
-    """The directories hang before the session starts, and one of its name was lost."""
+    """The directories hang before the session starts, and one of its name was lost. Links lead to some of them."""
+    for variable in ("HOME", "XDG_STATE_HOME"):
+        link = account.work.with_name(variable)
+        link.symlink_to(account.variables[variable])
+        account.variables[variable] = str(link)
     assert account.qd("--layout", "single", "attach", "-b").returncode == 0
     account.act("rename-tab", "before-the-outage")
     pid = account.server_pid()

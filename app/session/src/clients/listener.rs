@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_os::{blocking::check_responds, descriptors::Reserve};
+use qd_os::descriptors::Reserve;
 use qd_sockets::{Claim, SocketError};
 use tracing::{info, warn};
 
@@ -72,11 +72,11 @@ impl Listeners {
 /// Removes a claim's files. If they do not respond, the claim is leaked, because dropping it would try again.
 fn remove_files(claim: &Arc<Claim>, settings: &Settings) {
     let shared = Arc::clone(claim);
-    let remove = move || {
+    let remove = move |_: &std::path::Path| {
         shared.remove_files();
         Ok(())
     };
-    if qd_os::blocking::run(settings.sockets().path(), remove).is_err() {
+    if files::with_path(settings.sockets().path(), remove).is_err() {
         std::mem::forget(Arc::clone(claim));
     }
 }
@@ -144,7 +144,7 @@ impl Clients {
     /// Binds a new socket if the session's socket file was removed, for clients that cannot use its pin.
     pub(crate) fn restore_socket(&mut self, settings: &mut Settings) {
         let claim = Arc::clone(self.listeners.current());
-        let is_linked = qd_os::blocking::run(settings.sockets().path(), move || Ok(claim.is_linked()));
+        let is_linked = files::with_path(settings.sockets().path(), move |_| Ok(claim.is_linked()));
         // A file on a hung mount is not known to be missing.
         if is_linked.unwrap_or(true) {
             return;
@@ -192,7 +192,7 @@ impl Clients {
         self.restore_socket(settings);
         let dir = settings.sockets();
         // The claim cannot move to another thread, from which its listener might never return.
-        let claim = Arc::get_mut(self.listeners.current()).filter(|_| check_responds(dir.path()).is_ok());
+        let claim = Arc::get_mut(self.listeners.current()).filter(|_| files::check_responds(dir.path()).is_ok());
         let claim = claim.ok_or_else(|| {
             format!(
                 "cannot rename the session in {}: {}",
@@ -205,7 +205,7 @@ impl Clients {
 
     /// Makes sure that dropping the session does not wait for a directory of sockets that hangs.
     pub(crate) fn abandon_hung_files(&self, settings: &Settings) {
-        if check_responds(settings.sockets().path()).is_err() {
+        if files::check_responds(settings.sockets().path()).is_err() {
             self.listeners
                 .all()
                 .for_each(|claim| std::mem::forget(Arc::clone(claim)));

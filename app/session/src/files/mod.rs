@@ -8,10 +8,11 @@ mod worker;
 use std::{
     io,
     path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
-use qd_os::blocking;
+use qd_os::{blocking, remote::RemoteMount};
 pub(crate) use worker::{Stall, Worker};
 
 /// The longest wait for a write on a file system that responds. A background write that lasts longer is reported.
@@ -21,13 +22,43 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// The cause in every message about a file system that hangs.
 pub(crate) const TIMED_OUT: &str = "timed out: the file system does not respond";
 
+/// Whether any operation has timed out. Until then, following links would only cost time.
+static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);
+
+/// Returns the network or FUSE mount that `path` leads to, or else `path`. Otherwise each file of a home directory that is
+/// linked to a hung mount would have a timeout of its own.
+fn mount_or_path(path: &Path) -> PathBuf {
+    if !HAS_TIMED_OUT.load(Ordering::Relaxed) {
+        return path.to_owned();
+    }
+    let owned = path.to_owned();
+    let mount = blocking::run(path, move || Ok(RemoteMount::containing(&owned)));
+    let mount = mount.ok().flatten();
+    mount.as_ref().map_or(path, RemoteMount::point).to_owned()
+}
+
 /// Runs a small operation on `path`. Fails with [`io::ErrorKind::TimedOut`] if its file system does not respond.
 pub(crate) fn with_path<T: Send + 'static>(
     path: impl AsRef<Path>,
     call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let owned = path.as_ref().to_owned();
-    blocking::run(path.as_ref(), move || call(&owned))
+    let result = blocking::run(mount_or_path(path.as_ref()), move || call(&owned));
+    if result
+        .as_ref()
+        .is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
+    {
+        HAS_TIMED_OUT.store(true, Ordering::Relaxed);
+    }
+    result
+}
+
+/// Fails if the file system of `path` does not respond now.
+pub(crate) fn check_responds(path: &Path) -> io::Result<()> {
+    with_path(path, |path| {
+        blocking::await_file_system(path);
+        Ok(())
+    })
 }
 
 /// Returns whether a file exists. Fails only if its file system does not respond.
@@ -52,7 +83,7 @@ pub(crate) fn list(dir: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
 /// Runs `call`, which uses `path` and may take a while on a busy machine. Fails if it stalls, and it then continues alone.
 pub(crate) fn run<T: Send + 'static>(path: &Path, call: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     // This fails at once for a mount on which a thread is blocked already.
-    blocking::check_responds(path)?;
+    check_responds(path)?;
     let worker = Worker::start(&[path.to_owned()], call, || ())?;
     worker.wait().unwrap_or_else(|_| Err(timed_out()))
 }
@@ -71,7 +102,7 @@ pub(crate) fn await_write<T>(path: &Path, mut wait: impl FnMut(Duration) -> Opti
         if let Some(outcome) = wait(CHECK_INTERVAL) {
             return Ok(outcome);
         }
-        blocking::check_responds(path)?;
+        check_responds(path)?;
     }
     Err(timed_out())
 }

@@ -315,7 +315,7 @@ impl Panes {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // Starting it waits until the child has entered the directory.
-        let mut child = qd_os::blocking::run(dir.as_deref().unwrap_or("/bin/sh"), move || shell.spawn())
+        let mut child = files::with_path(dir.as_deref().unwrap_or("/bin/sh"), move |_| shell.spawn())
             .map_err(|e| format!("cannot start \u{201c}{line}\u{201d}: {e}"))?;
         let spawned = std::thread::Builder::new().name("qd-pipe".into()).spawn(move || {
             if let Some(mut stdin) = child.stdin.take() {

@@ -176,7 +176,7 @@ impl Records {
             })
         };
         let state = settings.options().state_dir.clone();
-        let recorded = qd_os::blocking::run(state.join("recordings"), move || Ok(qd_recorder::sessions(&state)));
+        let recorded = files::with_path(state.join("recordings"), move |_| Ok(qd_recorder::sessions(&state)));
         let recorded =
             recorded.inspect_err(|error| chrome.report(Level::Warn, format!("recordings are not searched: {error}")));
         let recorded = recorded.unwrap_or_default().into_iter().take(MAX_SESSIONS);

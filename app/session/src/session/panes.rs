@@ -308,7 +308,7 @@ impl Session {
         }
     }
 
-    /// Opens the deferred panes that are now shown or chosen, or whose paths respond.
+    /// Opens the deferred panes that are now shown or chosen, or whose open has finished.
     pub(super) fn start_deferred(&mut self) {
         for id in self.panes.deferred() {
             let is_shown = || self.clients.shows(id, &self.model);

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_os::blocking;
+use crate::files;
 
 #[derive(Clone)]
 pub(super) struct StorageNames {
@@ -25,25 +25,25 @@ impl StorageNames {
     /// Returns a session's recorded storage name. Fails if the directory does not respond.
     pub(super) fn find(&self, session: &str) -> io::Result<Option<String>> {
         let (names, session) = (self.clone(), session.to_owned());
-        blocking::run(&self.dir, move || Ok(names.get(&session)))
+        files::with_path(&self.dir, move |_| Ok(names.get(&session)))
     }
 
     /// Returns a session's storage name: the recorded one, or else one that no other session has. If the directory does
     /// not respond, that is the session's own name.
     pub(super) fn claim(&self, session: &str) -> String {
         let (names, name) = (self.clone(), session.to_owned());
-        blocking::run(&self.dir, move || Ok(names.get_or_assign(&name))).unwrap_or_else(|_| session.to_owned())
+        files::with_path(&self.dir, move |_| Ok(names.get_or_assign(&name))).unwrap_or_else(|_| session.to_owned())
     }
 
     /// Records that the session with this storage name has been renamed.
     pub(super) fn rename(&self, old: &str, new: &str, storage: &str) {
         let (names, [old, new, storage]) = (self.clone(), [old, new, storage].map(str::to_owned));
-        let rename = move || {
+        let rename = move |_: &Path| {
             names.set(&new, &storage);
             names.remove(&old);
             Ok(())
         };
-        if let Err(error) = blocking::run(&self.dir, rename) {
+        if let Err(error) = files::with_path(&self.dir, rename) {
             tracing::warn!("cannot record the new name in {}: {error}", self.dir.display());
         }
     }
