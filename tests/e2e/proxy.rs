@@ -76,7 +76,7 @@ impl Origin {
 }
 
 /// Reads the head and body of the next request on a connection.
-fn request(stream: &mut BufReader<TcpStream>) -> Option<(String, String)> {
+pub(crate) fn request(stream: &mut BufReader<TcpStream>) -> Option<(String, String)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if stream.read_line(&mut head).ok()? == 0 {
