@@ -115,10 +115,9 @@ impl Entry {
         }
         let age = Duration::try_from_secs_f64(now - self.started).unwrap_or_default();
         // The start moves with a step of the clock, so that the duration stays true.
-        let since = old.map_or(sample.time.before(age), |old| {
-            let step = boot_time.0.saturating_sub(old.boot_time.0);
-            Timestamp(old.fact.since.0.saturating_add(step))
-        });
+        let step = old.map_or(0, |old| boot_time.0.saturating_sub(old.boot_time.0));
+        let stepped = |time: Timestamp| Timestamp(time.0.saturating_add(step));
+        let since = old.map_or(sample.time.before(age), |old| stepped(old.fact.since));
         // The subject and the start identify a finding.
         let subject = old
             .filter(|_| self.is_cause)
@@ -126,7 +125,8 @@ impl Entry {
         let mut condition = conditions::build(observation, subject, since, sample, changes);
         condition.causes = causes;
         condition.began_earlier = self.began_earlier && !observation.is_start_exact;
-        condition.reported_start = old.and_then(|old| old.condition.reported_start);
+        let reported_start = old.and_then(|old| old.condition.reported_start);
+        condition.reported_start = reported_start.map(|(time, began_earlier)| (stepped(time), began_earlier));
         let (condition, entity) = (Arc::new(condition), observation.entity.clone().unwrap_or_default());
         let mut fact = Fact::new(entity, since, Detail::Condition(Arc::clone(&condition)));
         fact.until = until;
