@@ -122,8 +122,17 @@ pub(crate) fn explain(endpoint: &Endpoint, socket: &Path, error: &io::Error) -> 
     }
 }
 
+/// Fails if a socket is on a mount that does not respond. Connecting to it would block a thread of the runtime.
+pub(crate) async fn check_socket_responds(socket: &Path) -> io::Result<()> {
+    match qd_os::remote::RemoteMount::containing(socket) {
+        Some(mount) => tokio::task::spawn_blocking(move || mount.check()).await?,
+        None => Ok(()),
+    }
+}
+
 /// Connects to a socket. If a standard one is denied while the root view is on, the helper relays the request.
 async fn connect_unix(socket: &Path) -> io::Result<UnixStream> {
+    check_socket_responds(socket).await?;
     let connected = UnixStream::connect(socket).await;
     let is_denied = (connected.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     match qd_root::current().zip(qd_root::Daemon::from_socket(socket)) {

@@ -81,6 +81,8 @@ impl Connection {
 
     pub(super) async fn call(&self, path: String, message: Vec<u8>, timeout: Duration) -> Result<Bytes, Error> {
         let path = path.parse().map_err(Error::protocol)?;
+        let responds = crate::daemon::check_socket_responds(&self.socket).await;
+        responds.map_err(|error| self.connect_error(error.to_string()))?;
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let call = async {
             grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;

@@ -104,8 +104,8 @@ impl Inventory {
             inventory.defaults = context.read_defaults(&mut inventory.warnings)?;
         }
         for path in paths {
-            let info = path
-                .metadata()
+            let info = qd_os::remote::check(path)
+                .and_then(|()| path.metadata())
                 .map_err(|error| invalid(path, None, format!("cannot read it: {error}")))?;
             let is_executable = info.permissions().mode() & 0o111 != 0;
             let text = match read_text(path) {

@@ -85,7 +85,8 @@ fn invalid(path: &Path, line: Option<usize>, reason: impl ToString) -> Selection
 /// Reads a text file, without a byte order mark.
 fn read_text(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+    let opened = qd_os::remote::check(path).and_then(|()| std::fs::File::open(path));
+    let read = opened.and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     if read.map_err(|error| invalid(path, None, format!("cannot read it: {error}")))? as u64 > MAX_FILE_BYTES {
         return Err(invalid(path, None, "it is larger than 16 MiB"));
     }

@@ -64,6 +64,10 @@ impl ClientConfig {
         let chosen = self.kubeconfig.clone().or_else(from_env);
         let may_search = chosen.is_none() && env::var_os("KUBERNETES_SERVICE_HOST").is_none();
         let list = chosen.unwrap_or_else(default);
+        for file in env::split_paths(&list).filter(|file| !file.as_os_str().is_empty()) {
+            qd_os::remote::check(&file)
+                .map_err(|error| Error::Config(format!("cannot read kubeconfig {}: {error}", file.display())))?;
+        }
         let mut files = if list.exists() {
             vec![list.clone()]
         } else {
