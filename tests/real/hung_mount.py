@@ -13,6 +13,8 @@ from hunglib import enter_mount_namespace, hung
 from session import QD, Session, enter_home, until
 
 NO_RESPONSE = "not respond"
+# Esc is in the kitty encoding, which the next key cannot turn into Alt.
+KEYS = {"Enter": "\r", "Tab": "\t", "Ctrl-u": "\x15", "Esc": "\x1b[27u"}
 MODULE = '(module (memory (export "memory") 1) (func (export "{}") {}))'
 PIPELINE = "sources: {a: {type: internal_logs}}\nsinks: {b: {type: blackhole, inputs: [a]}}"
 FILES = {
@@ -38,7 +40,7 @@ FILES = {
 PANES: list[tuple[str, str, list[tuple[str, str]]]] = [
     ("logs path={}/a.log", "needle", [
         ("", "work does not respond"), ("m", "cannot read the marks"), ("e", "cannot edit"), ("r", "cannot open"),
-        ("o b Tab", "cannot complete"), ("Enter", "cannot open .*/b: timed out"), ("Esc E (?<a>n) Enter", NO_RESPONSE),
+        ("o {}/b Tab", "cannot complete"), ("Enter", "cannot open .*/b: timed out"), ("Esc E (?<a>n) Enter", NO_RESPONSE),
     ]),
     ("logs services=true", "SERVICE", [("r", "")]),
     ("search path={}/a.log query=needle", "1 match", [
@@ -50,7 +52,7 @@ PANES: list[tuple[str, str, list[tuple[str, str]]]] = [
     ("pipeline", "pipeline", []),
     ("kernel file={}/kern.log", "kernel line", [("", NO_RESPONSE)]),
     ("kv data={}/kv nodes=1 listen=127.0.0.1:0", "1/1 up", [("", NO_RESPONSE)]),
-    ("probe probe=profile file={}/a.folded", "6 samples", [("E {}/ Tab", "cannot complete"), ("b Enter", "")]),
+    ("probe probe=profile file={}/a.folded", "6 samples", [("E Ctrl-u {}/ Tab", "cannot complete"), ("b Enter", "")]),
     ("diagnostics path={}/python", "No findings", [("r", "")]),
     ("build path={}/repo targets=good", "nothing has run yet", [("r", "")]),
     ("pod file={}/pod.yaml", "Completed", [("r", "")]),
@@ -73,7 +75,10 @@ class Console:
         self.session, self.checks = session, 20
 
     def qd(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([QD, "--session", self.session.name, *arguments], capture_output=True, text=True, timeout=60)
+        # Each command would otherwise wait two seconds for its own hung directories.
+        environment = {**os.environ, **dict.fromkeys(("XDG_CONFIG_HOME", "XDG_STATE_HOME", "TMPDIR"), os.path.abspath("client"))}
+        command = [QD, "--session", self.session.name, *arguments]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, env=environment)
 
     def open(self, pane: str) -> str:
         """Opens `KIND OPTION=VALUE...` in a new tab, and returns the pane's name."""
@@ -90,11 +95,17 @@ class Console:
         if not until(lambda: re.search(pattern, text()), 60):
             sys.exit(f"no `{pattern}` in {pane}:\n{text()}")
 
-    def press(self, pane: str, keys: str) -> None:
-        """Sends words to a pane: the names of keys, or else text."""
-        for word in keys.split():
-            action = "send-keys" if word in ("Enter", "Esc", "Tab") else "write-chars"
-            self.qd("action", action, "--pane-id", pane, word)
+    def press(self, keys: str) -> None:
+        """Types words into the focused pane: the names of keys, or else text."""
+        if keys:
+            self.session.keys("-l", "".join(KEYS.get(word, word) for word in keys.split()))
+
+    def await_keys(self) -> None:
+        """Returns once the keys that were typed have been handled, so that the focus may move."""
+        self.session.keys("C-Space", "n", "p")
+        self.session.wait("(?i)new pane", 60)
+        self.press("Esc")
+        assert until(lambda: "new pane" not in self.session.screen().lower(), 60), self.session.screen()
 
     def focus(self, pane: str) -> None:
         result = self.qd("action", "focus-pane-id", pane)
@@ -118,8 +129,9 @@ def hung_before_opening(console: Console, home: str) -> None:
     with hung(work):
         console.qd("action", "new-tab")
         waiting = [console.qd("action", "new-pane", "--cwd", work).stdout.strip()]
-        # The others have no path, or leave it to their engine.
-        kinds = ("logs", "search", "proxy", "pipeline", "kernel", "kv", "probe", "diagnostics", "build", "pod", "vm", "kube", "fleet")
+        # A plugin and the list of guests only show that they are loading.
+        kinds = ("logs", "search", "proxy", "pipeline", "kernel", "kv", "probe", "diagnostics", "build", "pod", "vm", "kube", "fleet",
+                 "container")
         for pane, _, _ in PANES:
             if "{}" in pane:
                 name = console.open(pane.format(work))
@@ -169,14 +181,16 @@ def hung_after_opening(console: Console, home: str) -> None:
         console.wait(names[-1], ready)
     with ExitStack() as mounts:
         sockets = [f"run/quarterdeck/{kind}" for kind in ("proxy", "vm", "build")]
-        for directory in ("work", "xdg", "tmp", ".cache", "var/log", *sockets):
+        for directory in ("work", "xdg/quarterdeck", "tmp", ".cache", "var/log", *sockets):
             os.makedirs(directory, exist_ok=True)
             mounts.enter_context(hung(f"{home}/{directory}"))
         for name, (_, _, steps) in zip(names, PANES, strict=True):
             console.focus(name)
             for keys, text in steps:
-                console.press(name, keys.format(work))
+                console.press(keys.format(work))
                 console.wait(name, text)
+            if any(keys for keys, _ in steps):
+                console.await_keys()
         console.check_shell()
         console.check_engines(home)
         for action in ("rerun-pane", "close-pane"):
@@ -196,8 +210,10 @@ def hung_below_the_logs(console: Console, home: str) -> None:
         with open(f"{logs}/app.log", "a") as log:
             log.write("second line\n")
         console.wait(pane, "second line")
-        console.press(pane, f"o {logs}/s Tab")
+        console.press(f"o {logs}/s Tab")
         console.wait(pane, "log/shop/")
+        console.press("Esc")
+        console.await_keys()
         console.wait(console.open("logs services=true"), r"(?s)(?=.*\bapp\b).*shop.*unreadable: timed out")
     os.remove(f"{logs}/orders.log")
 
@@ -210,19 +226,20 @@ def hung_while_open(console: Console, home: str) -> None:
         pane, closed = (console.open(f"logs path={home}/share/a.log") for _ in range(2))
         console.wait(closed, "line 4999")
         console.focus(pane)
-        console.press(pane, "gl 4990 Enter")
+        console.press("gl 4990 Enter")
         console.wait(pane, "line 4990")
         server.is_responding.clear()
-        console.press(pane, "gl 2500 Enter")
+        console.press("gl 2500 Enter")
         console.wait(pane, "cannot read .*timed out")
-        console.press(pane, "Esc")
+        console.press("Esc")
+        console.await_keys()
         console.wait(pane, "share does not respond")
         console.qd("action", "close-pane", "--pane-id", closed)
         console.check_shell()
         server.content += b"a later line\n"
         server.is_responding.set()
         console.focus(pane)
-        console.press(pane, "G")
+        console.press("G")
         console.wait(pane, f"(?s)^(?!.*share does {NO_RESPONSE}).*a later line")
 
 
@@ -237,6 +254,7 @@ def main() -> None:
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text)
     os.mkdir("tmp")
+    os.mkdir("client")
     os.environ["TMPDIR"] = f"{home}/tmp"
     for scenarios in ([hung_before_opening], [hung_below_the_logs, hung_while_open, hung_after_opening]):
         with Session() as session:
