@@ -73,7 +73,12 @@ pub(crate) fn select(setting: Option<&str>) -> Result<Selection, Error> {
         root: Path::new("/"),
         uid: rustix::process::geteuid().as_raw(),
     };
-    environment.select(setting, Store::default_dir())
+    let local = Store::default_dir();
+    let unusable = local.as_deref().and_then(|dir| qd_os::mounts::check(dir).err());
+    let mut selection = environment.select(setting, local.filter(|_| unusable.is_none()))?;
+    let notice = unusable.map(|error| format!("the containers of `qd container run` are left out: {error}"));
+    selection.notices.extend(notice);
+    Ok(selection)
 }
 
 /// Returns the command that starts the daemon which usually listens on `socket`.

@@ -20,7 +20,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(20 * 60);
 
 /// Opens a regular file. Neither a named pipe in its place nor a hung mount blocks.
 pub(super) fn open(path: &Path) -> io::Result<File> {
-    qd_os::remote::check(path)?;
+    super::check_mount(path)?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let opened = rustix::fs::open(path, flags, Mode::empty());
     let file = qd_root::files::or_open_as_root(opened.map(File::from).map_err(Into::into), path)?;

@@ -59,12 +59,19 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
+/// Fails if `path` is on a mount that hangs. A child process checks first, because a thread that blocks on a FUSE
+/// daemon would keep a command from exiting. The thread then notices a mount that has only just stopped responding.
+fn check_mount(path: &Path) -> std::io::Result<()> {
+    qd_os::mounts::check(path)?;
+    qd_os::remote::check(path)
+}
+
 /// Removes the files that cannot be opened, and returns a message for each.
 pub(crate) fn remove_unreadable(locations: &mut Vec<String>) -> Vec<String> {
     let mut problems = Vec::new();
     locations.retain(|location| {
         let path = Path::new(location);
-        let is_directory = || qd_os::remote::check(path).is_ok() && qd_root::files::list(path).is_ok();
+        let is_directory = || check_mount(path).is_ok() && qd_root::files::list(path).is_ok();
         let error = (!is_location(location) && !is_directory())
             .then(|| file::open(path).err())
             .flatten();

@@ -45,7 +45,7 @@ fn file_name(path: &Path) -> &str {
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    qd_os::remote::check(directory)?;
+    super::check_mount(directory)?;
     let mut names = files::list(directory)?;
     // Rotated copies must not crowd out the current logs.
     names.sort_by_cached_key(|name| (!has_log_name(Path::new(name)), name.clone()));
@@ -80,7 +80,7 @@ fn logs_at(path: &Path) -> Vec<PathBuf> {
 }
 
 fn is_hung(path: &Path) -> bool {
-    qd_os::remote::check(path).is_err()
+    super::check_mount(path).is_err()
 }
 
 fn is_current(path: &Path) -> bool {
