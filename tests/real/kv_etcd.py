@@ -151,8 +151,11 @@ def check_data():
 def advertise(etcd: Etcd, index: int, urls: str, *flags: str) -> None:
     """Restarts a member with other advertised URLs, and waits until the first member lists them."""
     kill(etcd.members[index])
-    etcd.flags = (*etcd.flags, "--advertise-client-urls", urls)
+    # etcd ignores a repeated flag if an earlier one listed its URL.
+    usual = etcd.flags
+    etcd.flags = (*usual, "--advertise-client-urls", urls)
     etcd.members[index] = etcd.start(index)
+    etcd.flags = usual
 
     def is_listed() -> bool:
         listed = json.loads(etcd.ctl(*flags, "member", "list", "-w", "json").stdout or "{}").get("members", [])

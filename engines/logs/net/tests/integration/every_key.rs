@@ -162,6 +162,11 @@ async fn build_error(kind: &str, config: &Value) -> Option<String> {
 async fn requests(kind: &str, index: usize, has_key: bool) -> Option<Vec<String>> {
     let (seen, is_first) = (Arc::new(Mutex::new(Vec::new())), AtomicBool::new(false));
     let recorded = seen.clone();
+    let acknowledgement = match kind {
+        "axiom" => r#"{"ingested":1}"#,
+        "elasticsearch" => r#"{"errors":false}"#,
+        _ => "",
+    };
     let address = serve(move |mut got| {
         // Of a signature, only the access key and the region are the same in every run.
         if let Some(signed) = got
@@ -184,7 +189,7 @@ async fn requests(kind: &str, index: usize, has_key: bool) -> Option<Vec<String>
             got.method, got.path, got.query, got.body
         ));
         let status = if once(&is_first) { 400 } else { 200 };
-        Box::pin(async move { (status, vec![("etag", "e".to_owned())], r#"{"errors":false}"#.to_owned()) })
+        Box::pin(async move { (status, vec![("etag", "e".to_owned())], acknowledgement.to_owned()) })
     });
     let config = configuration(&format!("http://{}", address.await), kind, "changes", index, has_key);
     if let Some(error) = build_error(kind, &config).await {
