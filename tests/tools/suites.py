@@ -216,9 +216,11 @@ SUITES = [
     *covering(fronts("*"), [
         Suite("root-view", f"{REAL}/root_view.py", programs=("sudo", "doas", "tmux", "zstd", "openssl", "ip", "ss", "ps", "curl"),
               needs_root=True, is_slow=True, installs=("journalctl",)),
-        Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
-        Suite("sick-server", f"{REAL}/sick_server.py", programs=("tmux", "ip", "pgrep", "setpriv", "prlimit"), needs_root=True),
-        Suite("hung-directories", f"{REAL}/hung_directories.py", programs=("tmux",), needs_root=True),
+        # The host engines of other suites would see these mounts hang.
+        Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
+        Suite("sick-server", f"{REAL}/sick_server.py", programs=("tmux", "ip", "pgrep", "setpriv", "prlimit"), needs_root=True,
+              needs_idle_machine=True),
+        Suite("hung-directories", f"{REAL}/hung_directories.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
         Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
     ]),
     *covering(fronts("*"), [
