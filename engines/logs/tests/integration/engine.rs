@@ -108,7 +108,12 @@ async fn it_runs_is_tapped_reloads_and_drains() {
     assert!(records.try_recv().is_some(), "what happened is in the records");
     // A valid change is reloaded automatically.
     write(dir.path(), &CONFIG.replace("\"warn\"", "\"error\""));
-    until("the change", || handle.snapshot().pipeline.reloads == 1).await;
+    // The pipeline counts the reload before the engine has its result.
+    let is_reloaded = || {
+        let view = handle.snapshot();
+        view.pipeline.reloads == 1 && !view.reloading
+    };
+    until("the change", is_reloaded).await;
     assert_eq!(handle.snapshot().problem, None);
 
     (0..1000).for_each(|i| append(&format!("line {i}\n")));
