@@ -129,6 +129,8 @@ def hung_before_opening(console: Console, home: str) -> None:
     with hung(work):
         console.qd("action", "new-tab")
         waiting = [console.qd("action", "new-pane", "--cwd", work).stdout.strip()]
+        # These report the mount as an error, and offer a retry.
+        failed: list[str] = []
         # A plugin and the list of guests only show that they are loading.
         kinds = ("logs", "search", "proxy", "pipeline", "kernel", "kv", "probe", "diagnostics", "build", "pod", "vm", "kube", "fleet",
                  "container")
@@ -136,6 +138,7 @@ def hung_before_opening(console: Console, home: str) -> None:
             if "{}" in pane:
                 name = console.open(pane.format(work))
                 waiting += [name] * pane.startswith(kinds)
+                failed += [name] * pane.startswith(("kube", "fleet"))
         for pane in waiting:
             console.wait(pane, NO_RESPONSE)
         for action in (["dump-screen", "--path", f"{work}/screen"], ["new-tab", "--layout", f"{work}/web.kdl"]):
@@ -168,6 +171,10 @@ def hung_before_opening(console: Console, home: str) -> None:
         console.open("host")
         session.wait("work.*respond", 60)
         console.check_shell()
+    for pane in failed:
+        console.focus(pane)
+        console.press("r")
+        console.await_keys()
     for pane in waiting:
         console.wait(pane, f"(?s)^(?!.*does {NO_RESPONSE})")
     console.check_shell()

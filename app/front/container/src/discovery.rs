@@ -20,7 +20,8 @@ fn has_containers() -> bool {
     let is_named = || {
         qd_container::configured_endpoints(None).is_ok_and(|list| !list.starts_with("auto") || list.contains(",cri://"))
     };
-    let has_local = |dir: PathBuf| qd_os::mounts::responds(&dir) && Store::new(dir).list().is_ok_and(|all| !all.is_empty());
+    let has_local =
+        |dir: PathBuf| qd_os::mounts::responds(&dir) && Store::new(dir).list().is_ok_and(|all| !all.is_empty());
     sockets.any(|socket| socket.exists()) || is_named() || Store::default_dir().is_some_and(has_local)
 }
 
