@@ -138,7 +138,7 @@ def hung_before_opening(console: Console, home: str) -> None:
             if "{}" in pane:
                 name = console.open(pane.format(work))
                 waiting += [name] * pane.startswith(kinds)
-                failed += [name] * pane.startswith(("kube", "fleet"))
+                failed += [name] * pane.startswith(("kube", "fleet", "container"))
         for pane in waiting:
             console.wait(pane, NO_RESPONSE)
         for action in (["dump-screen", "--path", f"{work}/screen"], ["new-tab", "--layout", f"{work}/web.kdl"]):
