@@ -14,7 +14,7 @@ use crate::{
     kind::{OpenFunction, SharedValues},
 };
 
-/// The owned form of an [`OpenContext`], with the function of one kind. See [`crate::PaneRegistry::opener`].
+/// The owned form of an [`OpenContext`], with the function of one kind. The registry of a session creates it.
 #[non_exhaustive]
 pub struct PaneOpener {
     pub(crate) chooser: Option<Chooser>,
