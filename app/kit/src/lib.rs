@@ -22,6 +22,7 @@ pub mod paths;
 mod prompt;
 mod row;
 pub mod scratch;
+pub mod service;
 mod status;
 mod table;
 pub mod text_table;

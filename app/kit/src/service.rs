@@ -1,0 +1,100 @@
+//! The service that a row belongs to, as panes and commands name it to each other.
+
+use std::collections::BTreeMap;
+
+/// A Kubernetes workload, with the cluster in which it was seen.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Workload {
+    /// The kind and name, such as `deployment/web`.
+    pub object: String,
+    /// The namespace.
+    pub namespace: String,
+    /// The context (default: the current one).
+    pub context: Option<String>,
+    /// The kubeconfig files, separated by colons (default: kubectl's).
+    pub kubeconfig: Option<String>,
+}
+
+impl Workload {
+    /// Creates a workload of the current context.
+    pub fn new(object: impl Into<String>, namespace: impl Into<String>) -> Self {
+        Self {
+            object: object.into(),
+            namespace: namespace.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// A reference to one service. Its receiver resolves it in the model of services, and refuses one that fits several.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ServiceRef {
+    /// A service of this machine, by a name that `qd why` accepts: `shop.service`, a container's name, `pid:812` or
+    /// `port 8080`. Use the most exact name that is known.
+    Local(String),
+    /// A workload of a cluster.
+    Workload(Workload),
+}
+
+impl ServiceRef {
+    /// The names of the pane options that hold a reference.
+    pub const OPTIONS: [&str; 4] = ["service", "namespace", "context", "kubeconfig"];
+
+    /// Returns the name as a user would type it.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Local(name) => name,
+            Self::Workload(workload) => &workload.object,
+        }
+    }
+
+    /// Returns the reference as a pane's options.
+    #[must_use]
+    pub fn to_options(&self) -> BTreeMap<String, String> {
+        let mut options = BTreeMap::from([("service".to_owned(), self.name().to_owned())]);
+        if let Self::Workload(workload) = self {
+            options.insert("namespace".to_owned(), workload.namespace.clone());
+            options.extend(workload.context.clone().map(|name| ("context".to_owned(), name)));
+            options.extend(
+                workload
+                    .kubeconfig
+                    .clone()
+                    .map(|files| ("kubeconfig".to_owned(), files)),
+            );
+        }
+        options
+    }
+
+    /// Reads a reference from a pane's options. With a namespace, it names a workload.
+    #[must_use]
+    pub fn from_options(options: &BTreeMap<String, String>) -> Option<Self> {
+        let name = options.get("service")?.clone();
+        let Some(namespace) = options.get("namespace") else {
+            return Some(Self::Local(name));
+        };
+        let mut workload = Workload::new(name, namespace);
+        workload.context = options.get("context").cloned();
+        workload.kubeconfig = options.get("kubeconfig").cloned();
+        Some(Self::Workload(workload))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_survives_as_a_panes_options() {
+        let mut workload = Workload::new("deployment/web", "shop");
+        workload.context = Some("staging".to_owned());
+        for service in [
+            ServiceRef::Local("shop.service".to_owned()),
+            ServiceRef::Workload(workload),
+        ] {
+            assert_eq!(ServiceRef::from_options(&service.to_options()), Some(service));
+        }
+    }
+}
