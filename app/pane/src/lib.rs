@@ -5,6 +5,7 @@
 pub mod access;
 pub mod choice;
 mod chooser;
+pub mod companions;
 mod compat;
 mod copy;
 mod crash_test;

@@ -1,6 +1,6 @@
 //! The interface between a pane and its session.
 
-use std::{os::fd::BorrowedFd, time::Instant};
+use std::{os::fd::BorrowedFd, sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
@@ -9,7 +9,7 @@ use qd_search_source::Source;
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
-use crate::{Cursor, Focus, LogExcerpts, PaneEvent, Refused, Screen, TerminalPane};
+use crate::{Cursor, Focus, LogExcerpts, PaneEvent, Refused, Screen, TerminalPane, companions::Companions};
 
 /// Produces the bytes of a file, on any thread.
 pub type Export = Box<dyn FnOnce() -> Result<Vec<u8>, String> + Send>;
@@ -54,7 +54,7 @@ pub trait Pane {
     }
 
     /// Returns the current contents for search. Each haystack ID starts with the pane ID and the part, four bytes each.
-    fn source(&mut self, _id: PaneId, _title: &str) -> Option<std::sync::Arc<dyn Source>> {
+    fn source(&mut self, _id: PaneId, _title: &str) -> Option<Arc<dyn Source>> {
         None
     }
 
@@ -126,6 +126,12 @@ pub trait Pane {
     /// Returns the number of problems that it lists. A layout may give it more space for them.
     fn problem_count(&self) -> usize {
         0
+    }
+
+    /// Returns the panes that it wants in its tab, or `None` if it leads none or does not know yet. With `None`, the
+    /// tab stays as it is. This is read in every round of the session, so return the same `Arc` until it changes.
+    fn companions(&self) -> Option<Arc<Companions>> {
+        None
     }
 
     /// Returns whether the root view would show more in this pane.

@@ -1,6 +1,6 @@
 //! Connects the kit's generic pane to the session.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
@@ -9,7 +9,9 @@ use qd_mux::{Action, Mode};
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
-use crate::{Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, pane::unsupported};
+use crate::{
+    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, companions::Companions, pane::unsupported,
+};
 
 /// A view's optional links to search, the recorder and upgrades. Each method serves the [`Pane`] method of its name.
 #[expect(
@@ -43,7 +45,7 @@ pub trait SessionHooks: View {
         Err(Refused("this pane has no lines to go to".to_owned()))
     }
 
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
         None
     }
 
@@ -81,6 +83,10 @@ pub trait SessionHooks: View {
 
     fn problem_count(&self) -> usize {
         0
+    }
+
+    fn companions(&self) -> Option<Arc<Companions>> {
+        None
     }
 
     fn is_restricted(&self) -> bool {
@@ -181,7 +187,7 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
     }
 
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
         self.view.source(id, title)
     }
 
@@ -248,6 +254,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn problem_count(&self) -> usize {
         self.view.problem_count()
+    }
+
+    fn companions(&self) -> Option<Arc<Companions>> {
+        self.view.companions()
     }
 
     fn is_restricted(&self) -> bool {
