@@ -26,6 +26,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
          kv serve, proxy, vm run, vm demo, vm linux, vm jail, vm restore, vm console",
     ),
     (ALL, "demo"),
+    (NO_ROWS, "map"),
     ("--json", "logs view"),
     // They change or check something, and the exit status is their result.
     (

@@ -26,6 +26,7 @@ mod override_layout;
 mod places;
 mod screen;
 mod tab;
+mod tiles;
 mod types;
 mod view;
 

@@ -190,6 +190,11 @@ pub trait Pane {
         false
     }
 
+    /// Returns whether closing it would lose what the user has begun to enter, here or in an editor.
+    fn has_unfinished_input(&self) -> bool {
+        self.prompts()
+    }
+
     /// Returns the keys for the hint bar with their labels, the most useful first.
     fn hints(&self) -> Vec<(String, String)> {
         Vec::new()

@@ -308,6 +308,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         self.mode() == Mode::Input
     }
 
+    fn has_unfinished_input(&self) -> bool {
+        ResourcePane::has_unfinished_input(self)
+    }
+
     fn hints(&self) -> Vec<(String, String)> {
         ResourcePane::hints(self)
     }

@@ -6,6 +6,7 @@
 pub mod builtin;
 mod chrome;
 mod clients;
+mod companions;
 mod error;
 mod event_loop;
 mod files;

@@ -80,9 +80,14 @@ fn list() -> Vec<Task> {
     ]
 }
 
+/// Returns a text as a literal value of a filter.
+pub(crate) fn quoted(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 /// Returns a filter term that takes `value` literally.
 fn term(field: &str, value: &str) -> String {
-    format!("{field}:\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+    format!("{field}:{}", quoted(value))
 }
 
 fn find(sample: &Sample) -> Vec<Task> {
@@ -106,7 +111,10 @@ fn find(sample: &Sample) -> Vec<Task> {
     let named = services
         .iter()
         .filter(|service| service.entity.kind != EntityKind::Resource);
+    // Units and services have a map, and other programs have none.
+    let mut mapped = names.clone();
     for service in named.take(MAX_SUBJECTS) {
+        mapped.insert(service.name());
         if !programs.contains(service.name()) && names.insert(service.name()) {
             tasks.push(status_task(service));
         }
@@ -140,8 +148,16 @@ fn find(sample: &Sample) -> Vec<Task> {
                 .with_subject(name),
         );
     }
+    tasks.extend(mapped.into_iter().map(map_task));
     tasks.extend(port_tasks(&services));
     tasks
+}
+
+fn map_task(name: &str) -> Task {
+    Task::view(format!("{name}: map"), "service", &[("service", name)])
+        .with_detail("with its requests, store, logs and files")
+        .with_phrases("map, tab, open, dependencies, callers, incident")
+        .with_subject(name)
 }
 
 /// Returns the entry of a service that is no unit, and whose name is not that of a program.

@@ -317,6 +317,13 @@ impl<V: View> ResourcePane<V> {
         }
     }
 
+    /// Returns whether a prompt, form, question or external editor is waiting for the user.
+    #[must_use]
+    pub fn has_unfinished_input(&self) -> bool {
+        let is_asking = !matches!(self.cx.modal, None | Some(Modal::Menu(_) | Modal::Page(_)));
+        is_asking || self.cx.editor.is_some()
+    }
+
     /// Takes the events for the session.
     pub fn take_events(&mut self) -> Vec<PaneEvent> {
         std::mem::take(&mut self.cx.events)

@@ -35,7 +35,7 @@ pub(crate) fn parse_name(name: &str) -> Option<BreakpointName<'_>> {
 }
 
 /// Returns the area of each pane, or of its stack, so that it does not matter which pane of a stack is expanded.
-fn shape(layout: &Layout) -> Vec<(PaneId, Rect)> {
+pub(super) fn shape(layout: &Layout) -> Vec<(PaneId, Rect)> {
     let tiles = layout.tiles(REFERENCE_AREA).into_iter();
     tiles.map(|tile| (tile.pane, tile.leaf)).collect()
 }

@@ -13,7 +13,7 @@ use qd_tty::Size;
 
 use super::{
     Panes, SavedTerminal, Slot,
-    opening::{PendingOpen, Prepared},
+    opening::{PendingOpen, Prepared, Wait},
 };
 use crate::{
     builtin::{IdlePane, plain_list},
@@ -67,12 +67,17 @@ pub(crate) fn keep_choice(id: PaneId, mut args: BTreeMap<String, String>, model:
 }
 
 impl Panes {
-    /// Returns the placeholder for a pane whose open has stalled, and warns the current request.
+    /// Returns the placeholder for a pane that is still being opened. If that has stalled, warns the current request.
     pub(crate) fn defer_open(&mut self, spec: PaneSpec, pending: PendingOpen, saved: SavedTerminal) -> Slot {
-        let text = format!("{}. The pane starts when it does.", pending.message);
+        let text = if Wait::for_new_pane(&spec) == Wait::Never {
+            "Opening\u{2026}".to_owned()
+        } else {
+            let text = format!("{}. The pane starts when it does.", pending.message);
+            self.callers.warn(text.clone());
+            text
+        };
         let mut slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, &text)), spec);
         slot.deferred = Some(Deferred::Opening(Box::new((pending, saved))));
-        self.callers.warn(text);
         slot
     }
 

@@ -162,6 +162,7 @@ impl Panes {
         let now = Instant::now();
         // A focus event is not a key: a flood that loses the focus must not be drawn as an echo.
         if !matches!(event, InputEvent::FocusGained | InputEvent::FocusLost) {
+            slot.is_used = true;
             slot.echo_until = Some(now + ECHO_PERIOD);
             self.throttle.echo_until = slot.echo_until;
         }

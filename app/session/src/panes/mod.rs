@@ -17,15 +17,17 @@ mod settle;
 mod slot;
 mod start;
 mod throttle;
+mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use qd_mux::{Model, PaneId, PaneSpec};
-use qd_pane::{Pane, PaneContext, PaneKind, PaneRegistry, TestKinds, TimeCursor};
+use qd_pane::{Pane, PaneContext, PaneKind, PaneRegistry, TestKinds, TimeCursor, companions::Companions};
 use qd_terminal::{Link, Scheme};
 
 use crate::{
@@ -41,6 +43,7 @@ pub(crate) use directory::is_gone;
 pub(crate) use io::{PANE_TURN, exit_code};
 pub(crate) use opening::{Prepared, Progress};
 pub(crate) use ops::{OutputPipe, write_dump};
+pub(crate) use options::is_session_option;
 pub(crate) use restored::{PAST, SavedTerminal, TYPED, UNSAVED};
 pub(crate) use slot::Slot;
 pub(crate) use start::{Preparation, size_of};
@@ -243,6 +246,15 @@ impl Panes {
     /// Returns the panes of all plugins, including those that have stopped.
     pub(crate) fn plugins(&self) -> impl Iterator<Item = PaneId> {
         self.plugins.iter().copied()
+    }
+
+    /// Returns the panes that want companions, with their requests.
+    pub(crate) fn leaders(&self) -> Vec<(PaneId, Arc<Companions>)> {
+        let request = |id: &PaneId| {
+            let slot = self.get(*id).filter(|slot| slot.crashed.is_none())?;
+            Some((*id, slot.pane.companions()?))
+        };
+        self.unwatched.iter().filter_map(request).collect()
     }
 
     pub(crate) fn has_engine_pane(&self) -> bool {

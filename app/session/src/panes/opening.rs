@@ -2,7 +2,7 @@
 //! directory and the program for a terminal.
 //!
 //! The session waits while that thread makes progress, so an action usually returns with the pane or its error. Otherwise
-//! the slot holds a placeholder until the result arrives.
+//! the slot holds a placeholder until the result arrives. It never waits for a companion, which no action has requested.
 
 use std::{
     os::unix::fs::FileTypeExt,
@@ -17,7 +17,7 @@ use std::{
 
 use qd_mux::{PaneId, PaneSpec};
 use qd_os::{blocking::await_file_system, handover::with_scope};
-use qd_pane::{Pane, PaneKind, PaneOpener, ProcessOwner, Refused, TerminalPane};
+use qd_pane::{Pane, PaneKind, PaneOpener, ProcessOwner, Refused, TerminalPane, companions::Role};
 use qd_terminal::{ResolvedProgram, SpawnSpec};
 
 use super::{Panes, caller::runs_program, directory::check_start_dir};
@@ -72,6 +72,19 @@ impl<T> Progress<T> {
             Self::Finished(result) => result,
             Self::Pending(pending) => Err(pending.message.into()),
         }
+    }
+}
+
+/// Whether the session's thread waits for an open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    WhileProgressing,
+    Never,
+}
+
+impl Wait {
+    pub(super) fn for_new_pane(spec: &PaneSpec) -> Self {
+        Role::from_spec(spec).map_or(Self::WhileProgressing, |_| Self::Never)
     }
 }
 
@@ -159,10 +172,11 @@ fn guard_open<T>(id: PaneId, open: impl FnOnce() -> Result<T, Refused>) -> Resul
 }
 
 impl Panes {
-    /// Runs `open` on another thread once `paths` respond, and waits while that thread makes progress.
+    /// Runs `open` on another thread once `paths` respond.
     fn run_open<T: Send + 'static>(
         &self,
         paths: NamedPaths,
+        wait: Wait,
         open: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Progress<T> {
         let named = paths.all.clone();
@@ -178,7 +192,11 @@ impl Panes {
             Ok(worker) => worker,
             Err(error) => return Progress::Finished(flatten(Err(error))),
         };
-        let stall = match worker.wait() {
+        let waited = match wait {
+            Wait::WhileProgressing => worker.wait(),
+            Wait::Never => Err(Stall::Busy),
+        };
+        let stall = match waited {
             Ok(result) => return Progress::Finished(flatten(result)),
             Err(stall) => stall,
         };
@@ -197,7 +215,7 @@ impl Panes {
         let kind = self.registry.kind(&spec.kind);
         let has_socket = kind.is_some_and(|kind| kind.has_control_socket);
         let sockets = has_socket.then(|| settings.sockets().clone());
-        self.run_open(NamedPaths::for_engine(&spec, kind), move || {
+        self.run_open(NamedPaths::for_engine(&spec, kind), Wait::for_new_pane(&spec), move || {
             // A control socket needs a name that no running engine has.
             sockets.iter().for_each(qd_sockets::SocketDir::link_engines);
             let pane = guard_open(id, || opener.open_for_other_thread(&spec).transpose())?;
@@ -210,10 +228,11 @@ impl Panes {
         &self,
         spawn: SpawnSpec,
         spec: &PaneSpec,
+        wait: Wait,
         wrap: fn(Box<FoundProgram>) -> T,
     ) -> Progress<T> {
         let spec = spec.clone();
-        self.run_open(NamedPaths::for_program(&spawn), move || {
+        self.run_open(NamedPaths::for_program(&spawn), wait, move || {
             let notice = check_start_dir(spawn.cwd.as_deref(), &spec)?;
             let resolved = spawn.resolve().map_err(Error::refused)?;
             Ok(wrap(Box::new(FoundProgram {
@@ -226,8 +245,9 @@ impl Panes {
 
     /// Prepares a new terminal. A shell that names no directory starts in `/` if the session's does not respond.
     pub(super) fn open_program(&self, spawn: SpawnSpec, spec: &PaneSpec) -> Progress {
-        let progress = self.find_program(spawn.clone(), spec, Prepared::Program);
-        let may_move = spec.cwd.is_none() && !runs_program(spec);
+        let wait = Wait::for_new_pane(spec);
+        let progress = self.find_program(spawn.clone(), spec, wait, Prepared::Program);
+        let may_move = spec.cwd.is_none() && !runs_program(spec) && wait == Wait::WhileProgressing;
         let (Progress::Pending(_), Some(dir), true) = (&progress, &spawn.cwd, may_move) else {
             return progress;
         };
@@ -236,7 +256,7 @@ impl Panes {
             cwd: Some("/".into()),
             ..spawn
         };
-        match self.find_program(in_root, spec, std::convert::identity).or_cancel() {
+        match self.find_program(in_root, spec, wait, std::convert::identity).or_cancel() {
             Ok(mut found) => {
                 found.notice = Some(notice);
                 Progress::Finished(Ok(Prepared::Program(found)))
@@ -247,7 +267,7 @@ impl Panes {
 
     /// Finds the files of a terminal's program again, to restart it.
     pub(super) fn find_again(&self, spawn: SpawnSpec, spec: &PaneSpec) -> Result<Box<FoundProgram>> {
-        self.find_program(spawn, spec, std::convert::identity).or_cancel()
+        self.find_program(spawn, spec, Wait::WhileProgressing, std::convert::identity).or_cancel()
     }
 
     /// Does the rest of opening a pane, on the session's thread.

@@ -49,6 +49,7 @@ impl Panes {
             return Err(format!("the pane crashed ({cause}): rerun-pane restarts it").into());
         }
         slot.generation += 1;
+        slot.is_used = true;
         Ok(slot.guarded(update))
     }
 

@@ -6,7 +6,8 @@ use super::Panes;
 use crate::error::Result;
 
 /// The options that the session reads.
-const SESSION_OPTIONS: &str = "choose detect lazy past record sample start_suspended typed unsaved";
+const SESSION_OPTIONS: &str = "choose companion companions-closed companions-layout companions-of detect lazy past \
+    record sample start_suspended typed unsaved";
 /// The options of every engine's pane.
 const ENGINE_OPTIONS: &str = "filter state view";
 /// Options for which an empty value, as from an unset variable, must not select the default.
@@ -15,6 +16,11 @@ const SUBJECT_OPTIONS: &str = "config etcd file kernel kubeconfig pd pid redis s
 const REDACTED: &str = "***";
 
 const TERMINAL_OPTIONS: &[&str] = &["edit", "line"];
+
+/// Returns whether an option is the session's, and so says nothing about what the pane shows.
+pub(crate) fn is_session_option(name: &str) -> bool {
+    SESSION_OPTIONS.split(' ').any(|option| option == name)
+}
 
 fn is_match(pattern: &str, name: &str) -> bool {
     name.strip_prefix(pattern.trim_end_matches(['*', '#']))

@@ -63,9 +63,9 @@ impl Panes {
     /// Shows a terminal's saved scrollback, and schedules typing its last command. One that would not do the same
     /// as before is typed as a comment.
     pub(crate) fn restore_terminal(&mut self, id: PaneId, saved: SavedTerminal) {
-        let Some(terminal) = self.get_mut(id).and_then(|slot| slot.terminal()) else {
-            return;
-        };
+        let Some(slot) = self.get_mut(id) else { return };
+        slot.is_used |= !saved.text.is_empty() || saved.command.is_some();
+        let Some(terminal) = slot.terminal() else { return };
         if !saved.text.is_empty() {
             terminal.show_past(&saved.text);
         }

@@ -25,6 +25,8 @@ pub(crate) struct Slot {
     pub(super) damage: Option<(u64, Range<u16>)>,
     /// Output until then is the echo of a key.
     pub(super) echo_until: Option<Instant>,
+    /// Whether it has received input or an action, or may have under an earlier server.
+    pub(super) is_used: bool,
     /// The message of its last panic, until it is restarted.
     pub(super) crashed: Option<String>,
     /// The exit status of its last program.
@@ -54,6 +56,7 @@ impl Slot {
             generation: 1,
             damage: None,
             echo_until: None,
+            is_used: false,
             crashed: None,
             exit_code: None,
             sync_since: None,
@@ -130,6 +133,10 @@ impl Slot {
 
     pub(crate) fn is_choosing(&self) -> bool {
         matches!(self.deferred, Some(Deferred::Choosing(_)))
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used
     }
 
     pub(crate) fn crash(&self) -> Option<&str> {

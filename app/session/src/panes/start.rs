@@ -214,7 +214,9 @@ impl Panes {
             }
         };
         model.set_base_mode(id, pane.home());
-        self.insert(id, Slot::new(pane, spec));
+        let mut slot = Slot::new(pane, spec);
+        slot.is_used = true;
+        self.insert(id, slot);
     }
 
     /// Restarts a pane's program or engine. Returns false if the pane has none, and must be opened anew.

@@ -43,6 +43,12 @@ pub(super) fn draw_pane(
 ) -> Cursor {
     let focus = if p.focused { Focus::Focused } else { Focus::Unfocused };
     let mut cursor = None;
+    if p.folded && s.is_native() {
+        // A view collects its data while it draws, and its title line summarises that.
+        let mut hidden = Frame::new(p.content);
+        let area = hidden.area();
+        s.guarded(|pane| pane.draw(&mut hidden, area, theme, Focus::Unfocused));
+    }
     if p.framed && PaneFrame::is_compact(p.outer) {
         Canvas { frame, theme }.clear(p.outer);
     } else if s.crash().is_none() && !p.inner.is_empty() {

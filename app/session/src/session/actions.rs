@@ -13,6 +13,7 @@ use super::{Session, scripts::ScriptRequest};
 use crate::{
     chrome::Level,
     clients::Client,
+    companions,
     error::{Error, Result},
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
@@ -210,6 +211,7 @@ impl Session {
     /// Applies an action to the model and carries out the effects.
     pub(super) fn perform(&mut self, client: Option<u32>, mut i: Invocation) -> Result<ActionOutput> {
         invocation::open_first_floating(&mut i, &self.model);
+        companions::reuse_tab(&mut i.action, &self.model);
         if self.settings.is_replay() && !replay::allows(&i.action) {
             return Err(Error::ReadOnly);
         }

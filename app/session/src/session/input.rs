@@ -458,7 +458,11 @@ impl Session {
     }
 
     /// Returns to the pane in which a key opened this one. It is closed, unless it serves clients or runs a guest.
+    /// A companion returns to its leader, and stays open.
     fn leave_view(&mut self, client: u32, id: PaneId) {
+        if let Some(leader) = self.followed.leader_of(id) {
+            return self.run_actions(client, &[Action::FocusPane(leader)]);
+        }
         let Some(opener) = self.model.opener(id) else { return };
         let is_running = self.panes.pane(id).is_some_and(|pane| !pane.is_dead());
         let is_serving = is_running && self.panes.kind(id).is_some_and(|kind| kind.has_handover_state);

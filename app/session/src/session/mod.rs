@@ -32,6 +32,7 @@ use tracing::{debug, info};
 use crate::{
     chrome::{Chrome, Level},
     clients::{Boost, Client, Clients},
+    companions::FollowedTabs,
     error::Result,
     event_loop::{EventLoop, Interest, Ready, RunState, Signal, Timeout, Token},
     panes::{OutputPipe, PANE_TURN, Panes, Slot},
@@ -79,6 +80,7 @@ struct Session {
     scripts: scripts::ScriptGuard,
     outside_views: quit::OutsideViews,
     space: space::SpaceState,
+    followed: FollowedTabs,
     persist: Persistence,
     upgrade: Upgrade,
     event_loop: EventLoop<Self>,
@@ -171,6 +173,7 @@ impl Session {
             plugins: Plugins::default(),
             root: RootView::default(),
             space: space::SpaceState::default(),
+            followed: FollowedTabs::default(),
             scripts: scripts::ScriptGuard::default(),
             outside_views: quit::OutsideViews::default(),
             model,
@@ -409,6 +412,8 @@ impl Session {
         timeout.limit(self.persist.storage_due(problem, &self.settings, &mut self.chrome));
         timeout.limit(self.clients.accept_due());
         self.render(&mut timeout);
+        // After the frame, since a key's echo comes first and a leader collects its data while it draws.
+        self.follow_leaders(&mut timeout);
         self.record(&mut timeout);
         self.clients.send_screens(&self.panes, &mut timeout);
         self.save_state();

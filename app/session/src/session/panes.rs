@@ -8,7 +8,7 @@ use qd_mux::{
     Action, Arrange, Effect, FocusPolicy, Invocation, Mode, Model, OpenRequest, PaneId, PanePosition, PaneSpec,
     PaneState, TabId,
 };
-use qd_pane::{Focus, Pane, PaneEvent};
+use qd_pane::{Focus, Pane, PaneEvent, companions::Role};
 use qd_tty::InputEvent;
 use qd_ui::{Glyphs, ResolvedTheme};
 use serde_json::{Value, json};
@@ -164,7 +164,10 @@ impl Session {
         match opened.map_err(|error| error.to_string()) {
             Ok(pane) => self.install(id, Slot::new(pane, spec), PaneState::Running),
             Err(error) => {
-                self.chrome.report(Level::Error, &error);
+                // A companion shows its error in place, each time that the selection returns to it.
+                if Role::from_spec(&spec).is_none() {
+                    self.chrome.report(Level::Error, &error);
+                }
                 self.panes.note_failed_start(id, &spec, &error);
                 self.clients.fail_waiting(id, EXIT_NOT_STARTED, &error);
                 let placeholder = Box::new(IdlePane::failed(&spec.kind, &error));

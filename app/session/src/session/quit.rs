@@ -1,7 +1,6 @@
 //! `q` and Ctrl-C in a view: they return to whatever opened it, and stop no work without a question.
 
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
-use qd_os::text::escape_line;
 use qd_tty::{Key, KeyEvent, KeyKind, Mods};
 use qd_ui::{Confirm, ConfirmKind};
 
@@ -9,8 +8,6 @@ use super::Session;
 use crate::{
     chrome::{Level, Purpose},
     invocation::on_pane,
-    panes::runs_program,
-    process::job,
     root,
 };
 
@@ -43,6 +40,8 @@ enum Destination {
     Caller(PaneId),
     /// The view in which a key opened this one.
     Opener(PaneId),
+    /// The pane that this one follows. Both stay open.
+    Leader(PaneId),
 }
 
 pub(super) fn is_quit_key(key: &KeyEvent) -> bool {
@@ -86,6 +85,9 @@ impl Session {
         if self.settings.is_replay() || is_tool && (id == FIRST_PANE || self.panes.count(&self.model) == 1) {
             return Some(Destination::Exit);
         }
+        if let Some(leader) = self.followed.leader_of(id) {
+            return Some(Destination::Leader(leader));
+        }
         if self.outside_views.claimed.contains(&(client, id)) {
             return Some(Destination::Outside);
         }
@@ -102,32 +104,8 @@ impl Session {
             .is_some_and(|slot| !slot.is_alive() || (slot.navigates() || slot.is_deferred()) && !slot.pane().prompts())
     }
 
-    /// Returns whether a pane runs a proxy, store, pipeline, guest or node in this process.
-    fn is_service(&self, id: PaneId) -> bool {
-        let kind = self.panes.kind(id);
-        kind.is_some_and(|kind| kind.has_handover_state || kind.name == "pod") && self.panes.attached_to(id).is_none()
-    }
-
-    /// Names the work that closing a pane would stop.
     fn work_in(&self, id: PaneId) -> Option<String> {
-        let slot = self.panes.get(id)?;
-        let pane = slot.pane();
-        if pane.is_dead() || slot.is_deferred() {
-            return None;
-        }
-        match pane.pid().filter(|_| slot.spec().kind == PaneSpec::TERMINAL) {
-            Some(pid) if runs_program(slot.spec()) => job::name(pid),
-            Some(pid) => job::running_in_shell(pid, &self.settings.shell()),
-            None => {
-                // A crashed view cannot report on its engine.
-                let is_busy = slot.crash().is_some()
-                    || self.is_service(id)
-                    || pane.running_work().is_some()
-                    || pane.upgrade_blocker().is_some();
-                let info = self.model.pane(id).filter(|_| is_busy)?;
-                Some(escape_line(info.label()))
-            }
-        }
+        self.panes.work_in(id, &self.model, &self.settings)
     }
 
     /// Returns the label of `q` in the bar, if it leaves the focused pane.
@@ -139,7 +117,8 @@ impl Session {
             _ if !self.is_browsing(id) => None,
             // The bar of a console already offers Esc for this.
             Destination::Opener(_) => self.settings.tool().map(|_| "back"),
-            Destination::Outside | Destination::Caller(_) if self.is_service(id) => Some("to shell"),
+            Destination::Leader(_) => Some("back"),
+            Destination::Outside | Destination::Caller(_) if self.panes.is_service(id) => Some("to shell"),
             _ => Some("quit"),
         }
     }
@@ -153,6 +132,7 @@ impl Session {
         match destination {
             Destination::Exit => self.run_actions(client, &[Action::Detach]),
             _ if is_tool && key.mods.contains(Mods::CTRL) => self.run_actions(client, &[Action::Detach]),
+            Destination::Leader(leader) => self.run_actions(client, &[Action::FocusPane(leader)]),
             Destination::Outside => {
                 self.close_if_idle(client, id);
                 self.outside_views.claimed.retain(|(other, _)| *other != client);

@@ -1,11 +1,12 @@
-//! Gives space to the pane that has the focus or a problem, in a tab whose breakpoints have variants for that.
+//! Changes layouts without an action. It gives space to the pane that has the focus or a problem, in a tab whose
+//! breakpoints have variants for that, and carries out the effects of [`crate::companions`].
 
 use std::time::{Duration, Instant};
 
-use qd_mux::{Mode, PaneId, TabId};
+use qd_mux::{Effect, Mode, PaneId, TabId};
 
 use super::Session;
-use crate::panes::Slot;
+use crate::{companions::SessionUsage, event_loop::Timeout, invocation::ActionOutput, panes::Slot};
 
 /// The shortest time between checks while the focus stays. They use the loop's rounds, and set no timer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -73,6 +74,50 @@ fn is_busy(slot: &mut Slot, is_requested: bool, now: Instant) -> bool {
 }
 
 impl Session {
+    /// Gives each tab that is shown the companions that its leader wants.
+    pub(super) fn follow_leaders(&mut self, timeout: &mut Timeout) {
+        if self.settings.is_replay() || !self.event_loop.is_running() {
+            return;
+        }
+        let now = Instant::now();
+        let usage = SessionUsage {
+            panes: &self.panes,
+            clients: &self.clients,
+            settings: &self.settings,
+            now,
+        };
+        let mut effects = self.followed.release(&mut self.model, &usage);
+        let mut leaders = self.panes.leaders();
+        leaders.retain(|(pane, _)| self.clients.shows(*pane, &self.model));
+        let mut updates = Vec::new();
+        if !leaders.is_empty() {
+            self.clients.for_each_tab(&mut self.model, |model, tab| {
+                updates.extend(self.followed.follow(tab, &leaders, model, &usage, now));
+            });
+        }
+        for update in updates {
+            timeout.limit_to(update.due);
+            for effect in update.effects {
+                // The names of the tab and its panes come from the leader's data.
+                let mut named = ActionOutput::default();
+                match &effect {
+                    Effect::Spawn { pane, .. } => named.created_pane = Some(*pane),
+                    Effect::TabChanged => named.created_tab = Some(update.tab),
+                    _ => {}
+                }
+                self.root.inherit(update.leader, &named, &self.model, &self.panes);
+                effects.push(effect);
+            }
+        }
+        if !effects.is_empty() {
+            // Sizes change once, after all panes have been opened and closed.
+            effects.retain(|effect| *effect != Effect::Relayout);
+            effects.push(Effect::Relayout);
+            self.run_effects(effects);
+            timeout.limit(Duration::ZERO);
+        }
+    }
+
     /// Switches the active tab to the variant that its focus and problems call for, unless that would disturb a user.
     pub(super) fn share_space(&mut self, now: Instant) {
         let Some(tab) = self.model.active_tab() else { return };

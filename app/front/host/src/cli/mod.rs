@@ -3,6 +3,7 @@
 mod args;
 mod changes;
 mod files;
+mod map;
 mod past;
 mod preview;
 pub(crate) mod report;
@@ -53,6 +54,8 @@ pub(crate) enum HostCommands {
     Host(Box<HostArgs>),
     /// Watch the processes and vitals full screen until q; in a pipe, print them once
     Top(Box<top::TopArgs>),
+    /// Show who calls a service and what it calls, above its requests, store, logs and files
+    Map(Box<map::MapArgs>),
 }
 
 impl qd_command::Command for HostCommands {
@@ -66,6 +69,7 @@ impl qd_command::Command for HostCommands {
         let args = match self {
             Self::Host(args) => args,
             Self::Top(args) => return top::run(cli, &args),
+            Self::Map(args) => return map::run(cli, &args),
         };
         match &args.command {
             Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
@@ -187,15 +191,19 @@ fn print_verdict(sentences: &[String]) {
 }
 
 fn print_services(args: &TableArgs) -> Result<(), Failure> {
+    let query = query(TableKind::Services, args)?;
+    print_service_table(&sampling::diagnose(args.duration), &query, args.json);
+    Ok(())
+}
+
+fn print_service_table(host: &Examination, query: &Query, is_json: bool) {
     let kind = TableKind::Services;
-    let query = query(kind, args)?;
-    let host = sampling::diagnose(args.duration);
     let sample = &host.state.sample;
-    let table = crate::table(kind, &host.state, &host.facts, &query);
+    let table = crate::table(kind, &host.state, &host.facts, query);
     let edges = table.select_edges(host.facts.edges(&host.state));
-    let files = (args.json || !query.filter.is_empty()).then(|| TableFiles::read(&table, sample));
+    let files = (is_json || !query.filter.is_empty()).then(|| TableFiles::read(&table, sample));
     match &files {
-        Some(files) if args.json => {
+        Some(files) if is_json => {
             let mut rows = table.to_json_with_edges(&edges);
             files.add_to_json(&table, &mut rows);
             output::print_json(&rows);
@@ -209,8 +217,7 @@ fn print_services(args: &TableArgs) -> Result<(), Failure> {
     if files.is_some_and(|files| !files.is_complete) {
         output::print_stderr("the logs and configuration of some services are unknown: reading them timed out");
     }
-    sampling::print_table_notices(&host);
-    Ok(())
+    sampling::print_table_notices(host);
 }
 
 fn print_table(kind: TableKind, args: &TableArgs) -> Result<(), Failure> {
