@@ -159,7 +159,9 @@ pub(crate) fn reuse_tab(action: &mut Action, model: &Model) {
     let Action::NewTab { spec: Some(spec), .. } = &*action else {
         return;
     };
-    let mut leaders = model.panes().filter(|info| info.spec.args.contains_key(options::SUBJECT));
+    let mut leaders = model
+        .panes()
+        .filter(|info| info.spec.args.contains_key(options::SUBJECT));
     let same = leaders.find(|info| options::has_same_options(&info.spec, spec));
     if let Some(shown) = same.and_then(|info| show(info.id, model)) {
         *action = shown;

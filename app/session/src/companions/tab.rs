@@ -242,7 +242,9 @@ impl FollowedTab {
         }
         let is_companion = |pane: PaneId| self.companions().any(|member| member == lowest(model, pane));
         let placements = model.placements_of(self.id);
-        let tiles = placements.iter().filter(|tile| !tile.floating && is_companion(tile.pane));
+        let tiles = placements
+            .iter()
+            .filter(|tile| !tile.floating && is_companion(tile.pane));
         let Some(largest) = tiles.max_by_key(|tile| tile.outer.size().area()) else {
             return Some((leader, PanePosition::Tiled(Some(Direction::Down))));
         };

@@ -128,7 +128,15 @@ impl Fixture {
 #[test]
 fn a_wide_tab_has_two_columns_below_the_leader() {
     let tab = Fixture::new(160, 48, &Role::ALL);
-    let labels = ["map", "requests shop", "store shop", "logs shop", "files shop", "console shop", "shell shop"];
+    let labels = [
+        "map",
+        "requests shop",
+        "store shop",
+        "logs shop",
+        "files shop",
+        "console shop",
+        "shell shop",
+    ];
     assert_eq!(tab.all_labels(), labels);
     let areas = [
         (0, 1, 160, 6),
@@ -139,8 +147,14 @@ fn a_wide_tab_has_two_columns_below_the_leader() {
         (0, 37, 80, 10),
         (80, 37, 80, 10),
     ];
-    assert_eq!(labels.map(|label| tab.area(label)), areas.map(|(x, y, w, h)| Rect::new(x, y, w, h)));
-    assert_eq!((tab.model.focused(), &*tab.model.tabs()[0].name), (Some(LEADER), "shop"));
+    assert_eq!(
+        labels.map(|label| tab.area(label)),
+        areas.map(|(x, y, w, h)| Rect::new(x, y, w, h))
+    );
+    assert_eq!(
+        (tab.model.focused(), &*tab.model.tabs()[0].name),
+        (Some(LEADER), "shop")
+    );
 }
 
 #[test]

@@ -215,12 +215,16 @@ impl Panes {
         let kind = self.registry.kind(&spec.kind);
         let has_socket = kind.is_some_and(|kind| kind.has_control_socket);
         let sockets = has_socket.then(|| settings.sockets().clone());
-        self.run_open(NamedPaths::for_engine(&spec, kind), Wait::for_new_pane(&spec), move || {
-            // A control socket needs a name that no running engine has.
-            sockets.iter().for_each(qd_sockets::SocketDir::link_engines);
-            let pane = guard_open(id, || opener.open_for_other_thread(&spec).transpose())?;
-            Ok(pane.map_or_else(|| Prepared::LocalEngine(Box::new((opener, spec))), Prepared::Engine))
-        })
+        self.run_open(
+            NamedPaths::for_engine(&spec, kind),
+            Wait::for_new_pane(&spec),
+            move || {
+                // A control socket needs a name that no running engine has.
+                sockets.iter().for_each(qd_sockets::SocketDir::link_engines);
+                let pane = guard_open(id, || opener.open_for_other_thread(&spec).transpose())?;
+                Ok(pane.map_or_else(|| Prepared::LocalEngine(Box::new((opener, spec))), Prepared::Engine))
+            },
+        )
     }
 
     /// Finds the files of a terminal's program. Only a shell may start outside the directory of `spawn`.
@@ -256,7 +260,10 @@ impl Panes {
             cwd: Some("/".into()),
             ..spawn
         };
-        match self.find_program(in_root, spec, wait, std::convert::identity).or_cancel() {
+        match self
+            .find_program(in_root, spec, wait, std::convert::identity)
+            .or_cancel()
+        {
             Ok(mut found) => {
                 found.notice = Some(notice);
                 Progress::Finished(Ok(Prepared::Program(found)))
@@ -267,7 +274,8 @@ impl Panes {
 
     /// Finds the files of a terminal's program again, to restart it.
     pub(super) fn find_again(&self, spawn: SpawnSpec, spec: &PaneSpec) -> Result<Box<FoundProgram>> {
-        self.find_program(spawn, spec, Wait::WhileProgressing, std::convert::identity).or_cancel()
+        self.find_program(spawn, spec, Wait::WhileProgressing, std::convert::identity)
+            .or_cancel()
     }
 
     /// Does the rest of opening a pane, on the session's thread.
