@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_os::access::Access;
-use qd_pane::service::CONNECT_REQUEST;
+use qd_pane::service::{CONNECT_REQUEST, RECORD_REQUEST};
 use qd_proto::{ActionRequest, Purpose, ServerMsg};
 
 use crate::session;
@@ -36,6 +36,13 @@ fn request(words: &[&str]) -> Option<String> {
 pub fn has_root_view() -> bool {
     let status = || serde_json::from_str::<serde_json::Value>(&request(&["console-status"])?).ok();
     !qd_root::is_root() && status().is_some_and(|status| status["root_view"] == true)
+}
+
+/// Adds a record to the session in whose pane this command runs. Returns false outside a session, or if it is refused.
+pub fn record(event: &str, body: &str, fields: &[(&str, &str)]) -> bool {
+    let fields = Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={value}")));
+    let words = [RECORD_REQUEST, event, body].into_iter();
+    request(&Vec::from_iter(words.chain(fields.iter().map(String::as_str)))).is_some()
 }
 
 /// Returns a stream to a service. There is none outside a session or in an older one, nor from other namespaces or a

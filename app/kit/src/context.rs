@@ -11,7 +11,7 @@ use qd_ui::Role;
 
 use crate::{
     ActionMenu, Confirm, Detail, DetailView, ExternalEditor, FilterPrompt, Form, Line, PaneEvent, Prompt, Row, Sort,
-    StatusLine, Tab, Table, TimeCursor, View,
+    StatusLine, Tab, Table, TimeCursor, View, verbs::VerbSupport,
 };
 
 /// A widget that takes all keys while it is open.
@@ -68,6 +68,7 @@ pub struct Context<V: View> {
     pub(crate) time_version: u64,
     pub(crate) wake: Wake,
     pub(crate) base_dir: PathBuf,
+    pub(crate) verb_support: Option<VerbSupport>,
 }
 
 impl<V: View> Context<V> {
@@ -102,6 +103,7 @@ impl<V: View> Context<V> {
             time,
             wake,
             base_dir: ".".into(),
+            verb_support: None,
         }
     }
 

@@ -17,6 +17,7 @@ mod filter;
 mod form;
 pub mod format;
 mod marks;
+mod mention;
 mod pane;
 pub mod paths;
 mod prompt;
@@ -27,6 +28,7 @@ mod status;
 mod table;
 pub mod text_table;
 mod time;
+pub mod verbs;
 mod view;
 
 pub use action::{ActionMenu, ActionSpec};

@@ -8,7 +8,7 @@ use qd_tty::{InputEvent, KeyEvent, Rect, Size};
 
 use crate::{
     ActionSpec, Canvas, Chart, Choice, Column, Context, Cursor, Detail, Edited, FilterPrompt, Focus, Form, InputError,
-    Line, Prompt, Row, RowSource, Scroll, Sort,
+    Line, Prompt, Row, RowSource, Scroll, Sort, verbs::SelectedService,
 };
 
 /// One screen of a pane: a table, or content that the view draws itself.
@@ -168,6 +168,11 @@ pub trait View: Sized {
     /// Returns the timestamp of the selection.
     fn selected_time(&self, cx: &Context<Self>) -> Option<Timestamp> {
         cx.selected_row()?.time
+    }
+
+    /// Returns the service that the selection belongs to. The kit then adds the [verbs](crate::verbs) of a service.
+    fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
+        None
     }
 
     /// Leaves one level on Esc, after panels and details have closed. Returns false if there is none to leave.

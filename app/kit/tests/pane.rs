@@ -8,6 +8,8 @@ use qd_frame::{ColorDepth, Frame};
 use qd_kit::{
     ActionSpec, Column, Confirm, Context, Field, FieldKind, Focus, Form, InputError, PaneEvent, Prompt, ResourcePane,
     Row, Tab, TimeCursor, View,
+    service::ServiceRef,
+    verbs::{SelectedService, ServiceVerb, VerbSupport},
 };
 use qd_mux::Mode;
 use qd_tty::{Chord, InputEvent, KeyEvent, Mods, MouseButton, MouseEvent, MouseKind, Rect, Size};
@@ -31,6 +33,7 @@ struct Files {
     files: Vec<File>,
     notices: Vec<String>,
     followed: Vec<Option<Timestamp>>,
+    service: Option<SelectedService>,
 }
 
 #[derive(Clone)]
@@ -98,6 +101,10 @@ impl View for Files {
 
     fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context<Self>) {
         self.followed.push(at);
+    }
+
+    fn selected_service(&self, _: &Context<Self>) -> Option<SelectedService> {
+        self.service.clone()
     }
 
     fn notices(&self) -> Vec<String> {
@@ -435,4 +442,74 @@ fn a_long_question_is_shown_to_its_end() {
     pane.cx
         .confirm(Confirm::new("a volume, ".repeat(35) + "finally"), Action::New);
     assert!(draw(&mut pane).contains("finally"));
+}
+
+/// Returns a pane whose rows belong to a service, in a build that lacks the logs pane.
+fn service_pane(service: SelectedService, time: TimeCursor) -> Pane {
+    let mut pane = pane_at(time);
+    pane.view.service = Some(service);
+    let blocker = |kind: &str| (kind == "logs").then(|| "this build has no logs".to_owned());
+    pane.cx.set_verb_support(VerbSupport::new(|| "qd".to_owned(), blocker));
+    pane
+}
+
+fn shop() -> SelectedService {
+    SelectedService::new(ServiceRef::Local("pid:7".to_owned()))
+        .with_name("shop")
+        .with_start(99)
+}
+
+/// Returns the command line or the kind and options of the pane that the keys open.
+fn opened_by(pane: &mut Pane, keys: &str) -> Option<String> {
+    press(pane, keys);
+    pane.take_events().into_iter().find_map(|event| match event {
+        PaneEvent::Do(action) => match *action {
+            qd_mux::Action::Arrange(qd_mux::Arrange::Open(request)) => Some(request.spec.command?.join(" ")),
+            qd_mux::Action::NewTab { spec: Some(spec), .. } => Some(format!("{} {:?}", spec.kind, spec.args)),
+            _ => None,
+        },
+        _ => None,
+    })
+}
+
+#[test]
+fn a_row_of_a_service_has_its_verbs() {
+    let message = "password=hunter2 is invalid in /etc/shop.ini:3";
+    let mut pane = service_pane(shop().with_message(message), TimeCursor::default());
+    assert_eq!(opened_by(&mut pane, "J").unwrap(), r#"service {"service": "pid:7"}"#);
+    assert_eq!(
+        opened_by(&mut pane, "; r").unwrap(),
+        "qd manage restart --pause --started=99 -- pid:7"
+    );
+    assert_eq!(
+        opened_by(&mut pane, "; e").unwrap(),
+        "qd manage edit --pause --started=99 --mentioned=/etc/shop.ini:3 -- pid:7"
+    );
+    assert!(press(&mut pane, "a").contains("shop: restart"));
+}
+
+#[test]
+fn a_verb_that_cannot_run_gives_its_reason() {
+    let past = TimeCursor::default();
+    past.set(Some(Timestamp(1)));
+    let named_like_a_host = SelectedService::new(ServiceRef::Local("a.test:80".to_owned()));
+    for (service, time, keys, reason) in [
+        (shop(), past, "; r", "this is the past"),
+        (shop(), TimeCursor::default(), "; l", "this build has no logs"),
+        (shop().disabled(Some("another host")), TimeCursor::default(), "J", "another host"),
+        (shop().read_only(Some("read-only")), TimeCursor::default(), "; e", "read-only"),
+        (SelectedService::for_file("/etc/a"), TimeCursor::default(), "; r", "the service of this file"),
+        (named_like_a_host, TimeCursor::default(), "; w", "its name is an address"),
+    ] {
+        let mut pane = service_pane(service, time);
+        assert_eq!(opened_by(&mut pane, keys), None, "{reason}");
+        assert!(draw(&mut pane).contains(&format!("unavailable: {reason}")), "{reason}");
+    }
+}
+
+#[test]
+fn a_verb_runs_the_action_that_the_view_has_for_it() {
+    let mut pane = service_pane(shop().with_own_key(ServiceVerb::Edit, "+"), TimeCursor::default());
+    assert!(!press(&mut pane, "a").contains("shop: edit"));
+    assert!(press(&mut pane, "Esc ; e").contains("new file"));
 }

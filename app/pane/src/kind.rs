@@ -246,9 +246,25 @@ impl OpenContext<'_> {
         self.outlet.forward(engine, self.runtime);
     }
 
+    /// Returns what the verbs of services need to know about this build and session.
+    pub fn verb_support(&self) -> qd_kit::verbs::VerbSupport {
+        let (fronts, is_replay) = (self.fronts, self.replay.is_some());
+        qd_kit::verbs::VerbSupport::new(executable, move |kind| {
+            if is_replay {
+                return Some("this is a replay".to_owned());
+            } else if fronts.kind(kind).is_some() {
+                return None;
+            }
+            let missing = fronts.missing_engine_error(kind);
+            let missing = missing.or_else(|| fronts.missing_engine_error("host"));
+            Some(missing.unwrap_or_else(|| format!("this build of qd has no {kind} pane")))
+        })
+    }
+
     /// Wraps a view in a pane and applies the `view` and `filter` options.
     pub fn pane<V: View>(&self, view: V, spec: &PaneSpec) -> Result<ResourcePane<V>, Refused> {
         let mut pane = ResourcePane::new(view, self.time.clone(), Arc::clone(&self.wake));
+        pane.cx.set_verb_support(self.verb_support());
         if let Some(dir) = &spec.cwd {
             pane.cx.set_base_dir(dir.into());
         }

@@ -11,6 +11,10 @@ use crate::Refused;
 /// which the command listens. It is no action, so neither a key nor a plugin can send it.
 pub const CONNECT_REQUEST: &str = "\0connect";
 
+/// The first word of the request that adds a record to the session's own. The event's name and the body follow, and then
+/// each field as `NAME=VALUE`. Like [`CONNECT_REQUEST`], it is no action.
+pub const RECORD_REQUEST: &str = "\0record";
+
 crate::extension! {
     /// A source of the session's data for the commands in its shells.
     SessionService {

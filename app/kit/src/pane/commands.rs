@@ -8,6 +8,7 @@ use super::{ResourcePane, rows_of, sorting::FIXED_ORDER};
 use crate::{
     ActionSpec, FilterPrompt, Form, InputError, Line, Prompt, Scroll, View,
     context::{DetailState, Modal},
+    verbs::ServiceVerb,
 };
 
 const MAX_VIEW_HINTS: usize = 5;
@@ -16,6 +17,7 @@ const TAB_KEYS: [&str; 9] = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
 #[derive(Clone)]
 pub(super) enum Command<A> {
     View(A),
+    Service(ServiceVerb),
     Scroll(Scroll),
     Sideways(isize),
     ShowTab(usize),
@@ -83,6 +85,7 @@ impl<V: View> ResourcePane<V> {
             .into_iter()
             .map(|own| own.map(Command::View))
             .collect();
+        all.extend(self.service_commands(&all));
         all.extend(movements());
         let has_row = cx.selected_row().is_some();
         let tabs: Vec<_> = self
@@ -182,6 +185,27 @@ impl<V: View> ResourcePane<V> {
         all
     }
 
+    /// Returns the verbs of the selection's service. A verb for which the view has an action in `own` runs that.
+    fn service_commands(&self, own: &[ActionSpec<Command<V::Action>>]) -> Vec<ActionSpec<Command<V::Action>>> {
+        let Some(selected) = self.view.selected_service(&self.cx) else {
+            return Vec::new();
+        };
+        let command = |spec: ActionSpec<ServiceVerb>| {
+            let key = selected.own_key(spec.action);
+            let is_replacement = |own: &&ActionSpec<_>| own.disabled.is_none() && Some(own.first_binding()) == key;
+            match own.iter().find(is_replacement) {
+                Some(own) => {
+                    let mut alias = spec.map(|_| own.action.clone()).keys_only();
+                    alias.disabled = None;
+                    alias.hint = None;
+                    alias
+                }
+                None => spec.map(Command::Service),
+            }
+        };
+        self.cx.verb_specs(&selected).into_iter().map(command).collect()
+    }
+
     /// Returns the commands without those of the kit whose key the view has taken.
     pub(super) fn listed_commands(&self) -> Vec<ActionSpec<Command<V::Action>>> {
         let mut all = self.commands();
@@ -235,7 +259,7 @@ impl<V: View> ResourcePane<V> {
     pub(super) fn run(&mut self, spec: ActionSpec<Command<V::Action>>) -> bool {
         let result = match (spec.disabled, spec.action) {
             (Some(reason), _) => Err(format!("unavailable: {reason}")),
-            (None, Command::View(_)) if self.menu_row.is_some() && self.menu_row != self.current_row() => {
+            (None, Command::View(_) | Command::Service(_)) if self.menu_row.is_some() && self.menu_row != self.current_row() => {
                 Err("cancelled: the selected row is no longer listed".to_owned())
             }
             (None, Command::Back) => return self.back(),
@@ -253,6 +277,10 @@ impl<V: View> ResourcePane<V> {
     fn execute(&mut self, command: Command<V::Action>) -> Result<(), String> {
         match command {
             Command::View(action) => self.view.perform(action, &mut self.cx)?,
+            Command::Service(verb) => {
+                let selected = self.view.selected_service(&self.cx).ok_or("no service is selected")?;
+                self.cx.run_verb(verb, &selected)?;
+            }
             Command::Scroll(scroll) => self.scroll(scroll),
             Command::Sideways(step) if self.has_sections() => {
                 let (detail, count) = (&mut self.cx.detail.section, self.cx.detail.content.sections.len());
@@ -433,9 +461,9 @@ impl<V: View> ResourcePane<V> {
             .count();
         all.drain(own.min(MAX_VIEW_HINTS)..own);
         let rank = |spec: &ActionSpec<_>| {
-            ["Enter", "z", "/"]
+            ["Enter", "z", "/", "J", ";"]
                 .iter()
-                .position(|key| *key == spec.first_binding())
+                .position(|key| spec.first_binding().split(' ').next() == Some(*key))
                 .unwrap_or(usize::MAX)
         };
         crate::row::sort(&mut all, |a, b| rank(a).cmp(&rank(b)));

@@ -80,6 +80,22 @@ impl Records {
         outlet.publish([outlet.record(Severity::Info).field("event", event).body(text).finish()]);
     }
 
+    /// Publishes a command's record as one of the session. Each field is `NAME=VALUE`, and an integer keeps its type.
+    ///
+    /// Fails if the recorder is off. Pipes and alerts still get the record.
+    pub(crate) fn add_from_command(&self, event: &str, body: &str, fields: &[String]) -> Result<String> {
+        let mut record = self.outlet.record(Severity::Info).field("event", event).body(body);
+        for (name, value) in fields.iter().filter_map(|field| field.split_once('=')) {
+            record = match value.parse::<i64>() {
+                Ok(number) => record.field(name.to_owned(), number),
+                Err(_) => record.field(name.to_owned(), value),
+            };
+        }
+        self.outlet.publish([record.finish()]);
+        self.recording()?.writer.ok_or(Error::ReadOnly)?;
+        Ok(String::new())
+    }
+
     /// Publishes a user's note. The task returns when it is on the disk.
     pub(crate) fn note(&self, text: &str) -> Result<BackgroundTask> {
         if text.trim().is_empty() || text.len() > 64 << 10 {

@@ -96,6 +96,11 @@ impl Session {
             self.connect_service(client, service, socket.clone());
             return None;
         }
+        if let [first, event, body, fields @ ..] = &*request.words
+            && first == qd_pane::service::RECORD_REQUEST
+        {
+            return Some(invocation::reply(self.records.add_from_command(event, body, fields)));
+        }
         let mut i = match Invocation::parse(&request.words) {
             Ok(invocation) => invocation,
             Err(error) => return Some(invocation::failure(2, error.to_string())),
