@@ -9,7 +9,10 @@ const MAX_FILES: usize = 8;
 pub(crate) fn mentioned_files(message: &str) -> Vec<(String, Option<u64>)> {
     let is_separator = |letter: char| letter.is_whitespace() || letter.is_control() || "\"'`()[]<>,;=".contains(letter);
     let words = Vec::from_iter(message.split(is_separator).filter(|word| !word.is_empty()));
-    let files = words.iter().enumerate().filter_map(|(index, word)| Some((index, file_word(word)?)));
+    let files = words
+        .iter()
+        .enumerate()
+        .filter_map(|(index, word)| Some((index, file_word(word)?)));
     let files = Vec::from_iter(files);
     let mut found = Vec::new();
     for (position, (index, (path, line))) in files.iter().enumerate().rev().take(MAX_FILES) {
@@ -27,8 +30,11 @@ fn file_word(word: &str) -> Option<(&str, Option<u64>)> {
     let mut parts = word.trim_end_matches('.').split(':');
     let path = parts.next()?;
     let name = path.rsplit('/').next()?;
-    let is_extension = |text: &str| (2..=10).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    let has_extension = name.rsplit_once('.').is_some_and(|(_, extension)| is_extension(extension));
+    let is_extension =
+        |text: &str| (2..=10).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_lowercase());
+    let has_extension = name
+        .rsplit_once('.')
+        .is_some_and(|(_, extension)| is_extension(extension));
     let is_file = (has_extension || path.starts_with("/etc/")) && !path.contains(['?', '&']);
     is_file.then(|| (path, parts.next().and_then(|line| line.parse().ok())))
 }

@@ -238,7 +238,9 @@ fn why_target(name: &str) -> String {
 
 /// Returns whether `qd why` would take a local name for an address. A process can name itself `example.org:80`.
 fn is_address(name: &str) -> bool {
-    let has_known_prefix = ["pid:", "container:", "guest:"].iter().any(|prefix| name.starts_with(prefix));
+    let has_known_prefix = ["pid:", "container:", "guest:"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix));
     !has_known_prefix && (name.contains([':', '/']) || name.parse::<u64>().is_ok())
 }
 
@@ -275,7 +277,10 @@ impl<V: View> Context<V> {
         let is_workload = matches!(service, Some(ServiceRef::Workload(_)));
         (support.blocker)(kind)
             .or_else(|| is_workload.then(|| (support.blocker)("kube")).flatten())
-            .or_else(|| self.time().map(|_| "this is the past: t, then l, returns to live".to_owned()))
+            .or_else(|| {
+                self.time()
+                    .map(|_| "this is the past: t, then l, returns to live".to_owned())
+            })
     }
 
     pub(crate) fn verb_specs(&self, selected: &SelectedService) -> Vec<ActionSpec<ServiceVerb>> {

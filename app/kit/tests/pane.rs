@@ -496,10 +496,30 @@ fn a_verb_that_cannot_run_gives_its_reason() {
     for (service, time, keys, reason) in [
         (shop(), past, "; r", "this is the past"),
         (shop(), TimeCursor::default(), "; l", "this build has no logs"),
-        (shop().disabled(Some("another host")), TimeCursor::default(), "J", "another host"),
-        (shop().read_only(Some("read-only")), TimeCursor::default(), "; e", "read-only"),
-        (SelectedService::for_file("/etc/a"), TimeCursor::default(), "; r", "the service of this file"),
-        (named_like_a_host, TimeCursor::default(), "; w", "its name is an address"),
+        (
+            shop().disabled(Some("another host")),
+            TimeCursor::default(),
+            "J",
+            "another host",
+        ),
+        (
+            shop().read_only(Some("read-only")),
+            TimeCursor::default(),
+            "; e",
+            "read-only",
+        ),
+        (
+            SelectedService::for_file("/etc/a"),
+            TimeCursor::default(),
+            "; r",
+            "the service of this file",
+        ),
+        (
+            named_like_a_host,
+            TimeCursor::default(),
+            "; w",
+            "its name is an address",
+        ),
     ] {
         let mut pane = service_pane(service, time);
         assert_eq!(opened_by(&mut pane, keys), None, "{reason}");

@@ -259,7 +259,9 @@ impl<V: View> ResourcePane<V> {
     pub(super) fn run(&mut self, spec: ActionSpec<Command<V::Action>>) -> bool {
         let result = match (spec.disabled, spec.action) {
             (Some(reason), _) => Err(format!("unavailable: {reason}")),
-            (None, Command::View(_) | Command::Service(_)) if self.menu_row.is_some() && self.menu_row != self.current_row() => {
+            (None, Command::View(_) | Command::Service(_))
+                if self.menu_row.is_some() && self.menu_row != self.current_row() =>
+            {
                 Err("cancelled: the selected row is no longer listed".to_owned())
             }
             (None, Command::Back) => return self.back(),
