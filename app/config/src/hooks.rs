@@ -26,6 +26,8 @@ pub const EVENTS: &[(&str, &str)] = &[
         "pane title tab exit seconds (needs a shell that marks its prompts)",
     ),
     ("command-started", "pane title tab"),
+    ("incident-began", "incident service severity text began resumed"),
+    ("incident-ended", "incident service severity text began seconds outcome"),
     ("notification", "pane title tab heading text"),
     ("pane-closed", "pane title tab"),
     ("pane-cwd", "pane title tab cwd"),

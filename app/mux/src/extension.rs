@@ -15,6 +15,12 @@ pub enum Extension {
     EndRootView,
     /// Write the Markdown report and the incident bundle.
     Report,
+    /// Go to the service that the newest incident harms, or to its finding.
+    GoToIncident,
+    /// List the attached clients, and detach the chosen one.
+    ClientPicker,
+    /// Detach every client but the one in use.
+    DetachOtherClients,
 }
 
 impl Extension {
@@ -25,6 +31,9 @@ impl Extension {
             Self::RootView => "root-view",
             Self::EndRootView => "end-root-view",
             Self::Report => "report",
+            Self::GoToIncident => "go-to-incident",
+            Self::ClientPicker => "client-picker",
+            Self::DetachOtherClients => "detach-other-clients",
         }
     }
 
@@ -43,6 +52,9 @@ impl Extension {
             b"\0root-view" => Some(Self::RootView),
             b"\0end-root-view" => Some(Self::EndRootView),
             b"\0report" => Some(Self::Report),
+            b"\0go-to-incident" => Some(Self::GoToIncident),
+            b"\0client-picker" => Some(Self::ClientPicker),
+            b"\0detach-other-clients" => Some(Self::DetachOtherClients),
             _ => None,
         }
     }

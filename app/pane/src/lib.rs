@@ -13,6 +13,7 @@ pub mod culprit_log;
 mod front;
 mod frozen;
 mod history;
+pub mod incident;
 mod kind;
 pub mod log_scheme;
 mod opener;

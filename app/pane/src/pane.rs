@@ -9,7 +9,9 @@ use qd_search_source::Source;
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
-use crate::{Cursor, Focus, LogExcerpts, PaneEvent, Refused, Screen, TerminalPane, companions::Companions};
+use crate::{
+    Cursor, Focus, LogExcerpts, PaneEvent, Refused, Screen, TerminalPane, companions::Companions, incident::Incident,
+};
 
 /// Produces the bytes of a file, on any thread.
 pub type Export = Box<dyn FnOnce() -> Result<Vec<u8>, String> + Send>;
@@ -131,6 +133,12 @@ pub trait Pane {
     /// Returns the panes that it wants in its tab, or `None` if it leads none or does not know yet. With `None`, the
     /// tab stays as it is. This is read in every round of the session, so return the same `Arc` until it changes.
     fn companions(&self) -> Option<Arc<Companions>> {
+        None
+    }
+
+    /// Returns the present incidents of the machine or cluster that it watches, also while it is hidden or shows the
+    /// past. The session reads this after each wake-up, so it must be the same `Arc` until something changes.
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
         None
     }
 

@@ -10,7 +10,8 @@ use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
 use crate::{
-    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, companions::Companions, pane::unsupported,
+    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, companions::Companions, incident::Incident,
+    pane::unsupported,
 };
 
 /// A view's optional links to search, the recorder and upgrades. Each method serves the [`Pane`] method of its name.
@@ -86,6 +87,10 @@ pub trait SessionHooks: View {
     }
 
     fn companions(&self) -> Option<Arc<Companions>> {
+        None
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
         None
     }
 
@@ -258,6 +263,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn companions(&self) -> Option<Arc<Companions>> {
         self.view.companions()
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.view.incidents()
     }
 
     fn is_restricted(&self) -> bool {

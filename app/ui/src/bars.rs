@@ -72,10 +72,28 @@ pub struct TabBar<'a> {
 /// The name widths to try, widest first, before tabs are hidden.
 const NAME_WIDTHS: [usize; 4] = [32, 20, 14, 9];
 
-impl TabItem {
-    fn marks(&self, theme: &ResolvedTheme) -> [Option<(&'static str, Role)>; 3] {
+/// A narrower bar has only arrows for its hidden tabs.
+const MIN_COLUMNS_FOR_COUNTS: u16 = 60;
+
+/// A tab with the mark that [`TabItem`] has no field for.
+struct MarkedTab<'a> {
+    item: &'a TabItem,
+    has_incident: bool,
+}
+
+impl std::ops::Deref for MarkedTab<'_> {
+    type Target = TabItem;
+
+    fn deref(&self) -> &TabItem {
+        self.item
+    }
+}
+
+impl MarkedTab<'_> {
+    fn marks(&self, theme: &ResolvedTheme) -> [Option<(&'static str, Role)>; 4] {
         let m = theme.marks();
         [
+            self.has_incident.then_some((m.failed, Role::TabBell)),
             self.bell.then_some((m.bell, Role::TabBell)),
             self.activity.then_some((m.activity, Role::TabActivity)),
             self.silence.then_some((m.silence, Role::TabActivity)),
@@ -127,14 +145,33 @@ impl TabItem {
 impl TabBar<'_> {
     /// Draws the bar on the first row of `area` and returns its clickable areas.
     pub fn draw(&self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) -> Vec<Hit> {
+        self.draw_with_incidents(&[], frame, area, theme)
+    }
+
+    /// Like [`TabBar::draw`], and marks the tabs whose [`TabItem::index`] is in `incidents` as failing.
+    pub fn draw_with_incidents(
+        &self,
+        incidents: &[usize],
+        frame: &mut Frame,
+        area: Rect,
+        theme: &ResolvedTheme,
+    ) -> Vec<Hit> {
         let mut hits = Vec::new();
         if area.is_empty() {
             return hits;
         }
         let area = Rect { h: 1, ..area };
         frame.fill(area, theme.blank(Role::BarBackground));
-        let active = self.tabs.iter().position(|t| t.active).unwrap_or(0);
-        let need: usize = self.tabs.get(active).map_or(0, |t| t.cols(9, theme));
+        let tabs = Vec::from_iter(self.tabs.iter().map(|item| MarkedTab {
+            item,
+            has_incident: incidents.contains(&item.index),
+        }));
+        let overflow = Overflow {
+            has_counts: area.w >= MIN_COLUMNS_FOR_COUNTS,
+            theme,
+        };
+        let active = tabs.iter().position(|t| t.active).unwrap_or(0);
+        let need: usize = tabs.get(active).map_or(0, |t| t.cols(9, theme));
         let mut pen = Pen::new(frame, theme, area, area.y);
         if usize::from(area.w) >= need + 8 && !self.session.is_empty() {
             let shown = theme.text(self.session);
@@ -150,17 +187,17 @@ impl TabBar<'_> {
             });
             pen.put(" ", theme.style(Role::BarBackground));
         }
-        let plan = Plan::new(self.tabs, active, pen.room().into(), theme);
+        let plan = Plan::new(&tabs, active, pen.room().into(), &overflow);
         let dim = theme.style(Role::TabInactive);
         if let Some(hidden) = plan.range.start.checked_sub(1).filter(|_| pen.room() >= 5) {
-            let rect = pen.put(theme.marks().more_left, dim);
+            let rect = pen.put(&overflow.left(&tabs[..=hidden]), overflow.style(&tabs[..=hidden]));
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(hidden),
             });
         }
         for i in plan.range.clone() {
-            let Some(tab) = self.tabs.get(i) else { break };
+            let Some(tab) = tabs.get(i) else { break };
             let rect = tab.draw(&mut pen, plan.name, theme);
             hits.push(Hit {
                 rect,
@@ -168,7 +205,8 @@ impl TabBar<'_> {
             });
         }
         if plan.range.end < self.tabs.len() {
-            let rect = pen.put(theme.marks().more_right, dim);
+            let hidden = &tabs[plan.range.end..];
+            let rect = pen.put(&overflow.right(hidden), overflow.style(hidden));
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(plan.range.end),
@@ -191,6 +229,43 @@ impl TabBar<'_> {
     }
 }
 
+/// The labels that stand for the tabs that do not fit, such as `3 more ›`.
+struct Overflow<'a> {
+    has_counts: bool,
+    theme: &'a ResolvedTheme,
+}
+
+impl Overflow<'_> {
+    fn count(&self, hidden: &[MarkedTab<'_>]) -> String {
+        if !self.has_counts {
+            String::new()
+        } else if hidden.iter().any(|tab| tab.has_incident) {
+            format!(" {} more {} ", hidden.len(), self.theme.marks().failed)
+        } else {
+            format!(" {} more ", hidden.len())
+        }
+    }
+
+    fn left(&self, hidden: &[MarkedTab<'_>]) -> String {
+        match hidden {
+            [] => String::new(),
+            _ => format!("{}{}", self.theme.marks().more_left, self.count(hidden)),
+        }
+    }
+
+    fn right(&self, hidden: &[MarkedTab<'_>]) -> String {
+        match hidden {
+            [] => String::new(),
+            _ => format!("{}{}", self.count(hidden), self.theme.marks().more_right),
+        }
+    }
+
+    fn style(&self, hidden: &[MarkedTab<'_>]) -> Style {
+        let has_incident = hidden.iter().any(|tab| tab.has_incident);
+        self.theme.style(if has_incident { Role::TabBell } else { Role::TabInactive })
+    }
+}
+
 /// Which tabs are shown, and how wide their names may be.
 struct Plan {
     range: std::ops::Range<usize>,
@@ -198,7 +273,8 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(tabs: &[TabItem], active: usize, room: usize, theme: &ResolvedTheme) -> Self {
+    fn new(tabs: &[MarkedTab<'_>], active: usize, room: usize, overflow: &Overflow<'_>) -> Self {
+        let theme = overflow.theme;
         for name in NAME_WIDTHS {
             if tabs.iter().map(|t| t.cols(name, theme)).sum::<usize>() <= room {
                 return Self {
@@ -212,7 +288,7 @@ impl Plan {
         let cols = |i: usize| tabs.get(i).map_or(0, |t| t.cols(narrow, theme));
         let (mut start, mut end) = (active, (active + 1).min(tabs.len()));
         let mut used = cols(active);
-        let arrows = |start: usize, end: usize| usize::from(start > 0) + usize::from(end < tabs.len());
+        let arrows = |start: usize, end: usize| width(&overflow.left(&tabs[..start])) + width(&overflow.right(&tabs[end..]));
         loop {
             let mut grown = false;
             if end < tabs.len() && used + cols(end) + arrows(start, end + 1) <= room {
@@ -442,6 +518,32 @@ fn status_cols(items: &[StatusItem], theme: &ResolvedTheme) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hidden_tabs_are_counted_and_their_incidents_marked() {
+        let theme = ResolvedTheme::new(
+            &crate::Theme::builtin("mono").unwrap(),
+            qd_frame::ColorDepth::Mono,
+            Glyphs::Unicode,
+        );
+        let tabs = Vec::from_iter((1..=9).map(|index| TabItem {
+            index,
+            name: "service".to_owned(),
+            active: index == 5,
+            ..TabItem::default()
+        }));
+        let bar = TabBar {
+            session: "",
+            tabs: &tabs,
+            right: "",
+        };
+        let mut frame = Frame::new(qd_tty::Size::new(60, 1));
+        bar.draw_with_incidents(&[1, 6], &mut frame, Rect::new(0, 0, 60, 1), &theme);
+        assert_eq!(
+            frame.to_text().trim_end(),
+            "‹ 3 more ✗  4 service  5 service  6 service ✗  3 more ›"
+        );
+    }
 
     #[test]
     fn a_badge_never_hides_an_alert() {

@@ -78,6 +78,20 @@ impl Window {
     }
 }
 
+impl Diagnosis {
+    /// Returns the steps on its path in which a service's work fails, the closest to the cause first.
+    pub fn victims(&self) -> impl Iterator<Item = &Step> {
+        let path = self.steps().filter(|step| step.is_on_path());
+        path.filter(|step| harmed_service(step).is_some())
+    }
+
+    /// Returns whether something fails now: it is an error, or a warning with a victim.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        self.severity >= Severity::Error || self.victims().next().is_some()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct ConditionId {
     rule: String,

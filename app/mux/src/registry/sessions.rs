@@ -25,6 +25,12 @@ pub(super) fn sessions() -> Vec<Command> {
         ),
         extension(Extension::EndRootView, "End the root view and stop its helper."),
         extension(Extension::Report, "Write the incident report and its bundle."),
+        extension(
+            Extension::GoToIncident,
+            "Go to the service that the newest incident harms, or to its finding.",
+        ),
+        extension(Extension::ClientPicker, "List the clients, and choose one to detach."),
+        extension(Extension::DetachOtherClients, "Detach every client but the one in use."),
         with(Category::Input, "paste-buffer", &[BUFFER], paste, "Paste copied text."),
         plain(
             Category::Pickers,

@@ -102,7 +102,13 @@ impl Chrome {
 
     /// Logs a message and shows it to every client.
     pub(crate) fn broadcast(&mut self, level: Level, text: &str) {
-        self.report(level, text);
+        self.log(level, text);
+        self.show_to_all(level, text);
+    }
+
+    /// Only shows a message, to every client.
+    pub(crate) fn show_to_all(&mut self, level: Level, text: &str) {
+        self.show(level, text);
         for client in self.parked.values_mut() {
             client.toasts.push(level.into(), summary(text));
         }

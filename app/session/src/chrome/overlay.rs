@@ -18,6 +18,8 @@ pub(crate) enum Purpose {
     View,
     Pane,
     Tab,
+    /// Detaches the chosen client.
+    Client,
     Session,
     NewSession,
     RenameSession(String),

@@ -100,6 +100,9 @@ pub(crate) struct Client {
     pub(super) descriptors: Vec<OwnedFd>,
     /// When it was last known not to be stopped.
     pub(super) alive: Instant,
+    /// When it connected or was last used, and whether its size gives way since ([`super::sizing`]).
+    pub(super) last_used: Instant,
+    pub(super) is_dormant: bool,
     input: FrameBuf,
     /// Bytes to send before the next frame: clipboard, bell, title.
     extra: Vec<u8>,
@@ -137,6 +140,8 @@ impl Client {
             loan: None,
             descriptors: Vec::new(),
             alive: Instant::now(),
+            last_used: Instant::now(),
+            is_dormant: false,
             input: FrameBuf::new(),
             extra: Vec::new(),
             writing: false,

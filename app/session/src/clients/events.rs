@@ -57,6 +57,10 @@ fn plain(v: &Value) -> String {
     }
 }
 
+fn notification_text(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(1024).collect()
+}
+
 fn wanted(hook: &Hook, event: &Value) -> bool {
     hook.event == event["event"] && event["seconds"].as_f64().unwrap_or(0.0) >= f64::from(hook.longer)
 }
@@ -153,8 +157,13 @@ impl Clients {
 
     /// Shows a notification on every client, and forwards it to their terminals (OSC 9).
     pub(crate) fn notify(&mut self, level: Level, text: &str, chrome: &mut Chrome) {
-        let text: String = text.chars().filter(|c| !c.is_control()).take(1024).collect();
-        chrome.broadcast(level, &text);
+        chrome.broadcast(level, &notification_text(text));
+        self.notify_terminals(text);
+    }
+
+    /// Sends a notification only to the clients' terminals (OSC 9).
+    pub(crate) fn notify_terminals(&mut self, text: &str) {
+        let text = notification_text(text);
         // Text that begins with a number would be one of ConEmu's commands.
         let is_ambiguous = text.starts_with(|c: char| c.is_ascii_digit());
         let sequence = format!("\x1b]9;{}{text}\x1b\\", if is_ambiguous { " " } else { "" });

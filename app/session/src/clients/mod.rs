@@ -6,6 +6,7 @@ mod env;
 mod events;
 mod listener;
 mod loan;
+mod sizing;
 mod views;
 mod waiting;
 
@@ -28,6 +29,7 @@ use crate::{
 };
 pub(crate) use connection::{Boost, Client, Connection, Incoming, Stage};
 pub(crate) use env::Variables;
+pub(crate) use sizing::is_user_input;
 
 /// The name under which a client passes its `--layout` among its environment variables.
 pub const LAYOUT_VARIABLE: &str = "QD_LAYOUT";
@@ -270,6 +272,37 @@ pub(crate) mod tests {
             (Some(1), Size::new(100, 20), Some(PaneId(1)))
         );
         assert!(!clients.shows(PaneId(2), &model));
+    }
+
+    #[test]
+    fn a_silent_client_gives_up_the_size_until_it_is_used() {
+        let dir = tempfile::tempdir().unwrap();
+        let (settings, mut chrome) = (settings(dir.path(), ""), Chrome::new());
+        let (small, large) = (Size::new(80, 24), Size::new(160, 45));
+        let (mut clients, mut model) = (clients(&settings), Model::new("test", small));
+        model.open(&LayoutSpec::single(PaneSpec::default()));
+        let _peers = [(1, small), (2, large)].map(|(id, size)| {
+            let peer = connect(&mut clients);
+            let client = clients.get_mut(id).unwrap();
+            (client.stage, client.size) = (Stage::Attached(AttachMode::Interactive), size);
+            clients.add_view(id, &mut model, &settings, &mut chrome);
+            peer
+        });
+        let start = std::time::Instant::now();
+        for (second, id, size) in [(0, 1, small), (29, 2, small), (30, 2, large), (31, 1, small), (99, 2, large)] {
+            clients.note_use(id, start + Duration::from_secs(second));
+            clients.fit_tabs(&mut model);
+            assert_eq!(model.size(), size, "at {second} s");
+            assert_eq!(clients.size_limiters(2, &model).len(), usize::from(size == small));
+            assert!(clients.size_limiters(1, &model).is_empty());
+        }
+
+        // Alone in its tab, it sets the size again.
+        clients.select(Some(2), &mut model, &mut chrome);
+        model.open(&LayoutSpec::single(PaneSpec::default()));
+        clients.fit_tabs(&mut model);
+        clients.select(Some(1), &mut model, &mut chrome);
+        assert_eq!(model.size(), small);
     }
 
     #[test]

@@ -1,17 +1,16 @@
 //! Per-client views: tab, focus and mode. The model holds the view of one *current* client, which is swapped while
 //! another is served or drawn. In between, the client that typed last is current, so `qd action` and read-only clients
-//! see its view. A tab has the size of the smallest client that shows it.
+//! see its view. A tab has the size of the smallest client that shows it and is in use ([`super::sizing`]).
 
 use std::collections::BTreeMap;
 
 use qd_mux::{Mode, Model, PaneId, TabId, View};
-use qd_tty::Size;
 
 use super::{Client, Clients};
 use crate::{chrome::Chrome, settings::Settings};
 
 impl Client {
-    fn tab(&self, model: &Model) -> Option<TabId> {
+    pub(super) fn tab(&self, model: &Model) -> Option<TabId> {
         match &self.parked_view {
             Some(view) => view.tabs().find(|tab| model.tab(*tab).is_some()),
             None => model.active_tab().map(|tab| tab.id),
@@ -157,21 +156,17 @@ impl Clients {
         self.take_tab_size(model);
     }
 
-    /// Gives each tab the size of the smallest client that shows it. Others keep theirs. Returns the resized tabs.
+    /// Gives each tab the size that fits the clients that show it. Others keep theirs. Returns the resized tabs.
     pub(crate) fn fit_tabs(&mut self, model: &mut Model) -> Vec<TabId> {
         if model.tabs().is_empty() {
             // The layout is opened at the size of the first client.
             let _ = self.interactive().next().map(|client| model.resize(client.size));
             return Vec::new();
         }
-        let viewers = Vec::from_iter(self.interactive().map(|client| (client.tab(model), client.size)));
         let (previous, mut resized) = (std::mem::take(&mut self.tab_sizes), Vec::new());
         for tab in model.tabs().iter().map(|tab| tab.id) {
-            let sizes = viewers.iter().filter(|(shown, _)| *shown == Some(tab));
-            let sizes = sizes.map(|(_, size)| *size);
-            let least = sizes.reduce(|a, b| Size::new(a.cols.min(b.cols), a.rows.min(b.rows)));
             let before = previous.get(&tab).copied();
-            let size = least.or(before).unwrap_or(model.size());
+            let size = self.fitting_size(tab, model).or(before).unwrap_or(model.size());
             self.tab_sizes.insert(tab, size);
             resized.extend((before != Some(size)).then_some(tab));
         }

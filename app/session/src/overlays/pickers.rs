@@ -1,13 +1,17 @@
-//! The pickers of panes, tabs, themes, leader keys and commands.
+//! The pickers of panes, tabs, clients, themes, leader keys and commands.
+
+use std::time::Instant;
 
 use qd_frame::Frame;
 use qd_mux::{Keymap, Model, join_words};
+use qd_pane::view::age_text;
 use qd_tty::{KeyEvent, MouseEvent, Rect};
 use qd_ui::{Outcome, Overlay, PickItem, ResolvedTheme};
 
 use super::{item, picker};
 use crate::{
     chrome::{OpenOverlay, Purpose, hints, run_command, tab_label},
+    clients::{Client, Clients},
     error::Result,
     files,
     panes::Panes,
@@ -40,6 +44,31 @@ pub(crate) fn tabs(model: &Model) -> OpenOverlay {
         item(number.to_string(), tab_label(tab, model), detail)
     });
     Purpose::Tab.with(picker("tabs", items))
+}
+
+/// Lists the attached clients: first those that limit the size, and last `own`, which shows the list.
+pub(crate) fn clients(own: u32, clients: &Clients, model: &Model) -> OpenOverlay {
+    let (limiters, now) = (clients.size_limiters(own, model), Instant::now());
+    let mut rows = Vec::new();
+    for id in clients.ids(Client::is_attached) {
+        let Some(client) = clients.get(id) else { continue };
+        let is_limiter = limiters.iter().any(|limiter| std::ptr::eq(*limiter, client));
+        let silence = age_text(client.silence(now));
+        let state = if id == own {
+            "this terminal".to_owned()
+        } else if !client.is_interactive() {
+            "read-only".to_owned()
+        } else if is_limiter {
+            format!("idle {silence} \u{b7} limits the size")
+        } else {
+            format!("idle {silence}")
+        };
+        let detail = format!("{}x{} \u{b7} {state}", client.size().cols, client.size().rows);
+        let label = format!("Detach {}", client.label());
+        rows.push(((id == own, !is_limiter), item(id.to_string(), label, detail)));
+    }
+    rows.sort_by_key(|(order, _)| *order);
+    Purpose::Client.with(picker("clients", rows.into_iter().map(|(_, row)| row)))
 }
 
 pub(crate) fn themes(settings: &Settings) -> OpenOverlay {

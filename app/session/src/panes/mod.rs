@@ -7,6 +7,7 @@ mod caller;
 mod deferred;
 mod detected;
 mod directory;
+mod foreground;
 mod io;
 mod marks;
 mod opening;
@@ -35,6 +36,7 @@ use crate::{
     event_loop::Reactor,
     files,
     process::SessionLog,
+    record::PaneIncidents,
     settings::{Settings, TestPanes},
 };
 pub(crate) use caller::{AGENT_VARIABLE, EXIT_NOT_STARTED, runs_program};
@@ -260,6 +262,12 @@ impl Panes {
     pub(crate) fn has_engine_pane(&self) -> bool {
         let mut slots = self.unwatched.iter().filter_map(|id| self.get(*id));
         slots.any(|slot| slot.spec.kind != PaneSpec::TERMINAL)
+    }
+
+    /// Returns the incidents of the engine panes that report any.
+    pub(crate) fn incidents(&self) -> Vec<PaneIncidents> {
+        let incidents = |id: &PaneId| Some((*id, self.get(*id)?.pane.incidents()?));
+        self.unwatched.iter().filter_map(incidents).collect()
     }
 
     /// Returns the number of panes, without plugin bars and background plugins.

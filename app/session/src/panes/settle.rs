@@ -143,12 +143,17 @@ impl Panes {
         for id in &state.timed {
             let Some(slot) = self.slots.get_mut(id) else { continue };
             let is_idle = slot.idle.due.take_if(|due| now >= *due).is_some();
+            if is_idle || slot.is_foreground_stale(now) {
+                slot.check_foreground(now);
+            }
             let Some(terminal) = slot.pane.terminal().filter(|_| is_idle) else {
                 continue;
             };
             terminal.settle();
             if is_focused(*id) {
                 terminal.unpack();
+                // It is not packed while it has the focus, so its timer need not be slow.
+                slot.idle.wakeups = 0;
             } else if !terminal.engine().vt().is_packed() {
                 terminal.pack();
                 slot.idle.packed_at = Some(now);

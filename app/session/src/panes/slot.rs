@@ -8,7 +8,7 @@ use std::{
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{FrozenScreen, Pane, Screen, TerminalPane};
 
-use super::{OutputPipe, deferred::Deferred, settle::IdleTimer};
+use super::{OutputPipe, deferred::Deferred, foreground::ForegroundProgram, settle::IdleTimer};
 
 /// How long a synchronized update may delay drawing.
 const SYNC_LIMIT: Duration = Duration::from_millis(150);
@@ -45,6 +45,7 @@ pub(crate) struct Slot {
     /// Whether a user has started it from its list.
     pub(crate) is_chosen: bool,
     pub(super) idle: IdleTimer,
+    pub(super) foreground: ForegroundProgram,
 }
 
 impl Slot {
@@ -67,6 +68,7 @@ impl Slot {
             deferred: None,
             is_chosen: false,
             idle: IdleTimer::default(),
+            foreground: ForegroundProgram::default(),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     chrome::{Chrome, Level},
     clients::{Clients, Variables},
     panes::Panes,
-    record::Records,
+    record::{IncidentLog, Records},
     settings::Settings,
 };
 
@@ -53,6 +53,8 @@ pub(crate) struct SavedState {
     pub(crate) views: BTreeMap<String, qd_mux::View>,
     #[serde(default)]
     pub(crate) pending_tabs: Vec<qd_mux::TabSpec>,
+    #[serde(default)]
+    pub(crate) incidents: IncidentLog,
     /// Whether the archive did not respond when the session was created.
     #[serde(default)]
     pub(super) was_archive_unread: bool,
@@ -172,6 +174,7 @@ impl StateFile {
             write_member(out, "names", records.names())?;
             write_member(out, "views", &clients.views(model, settings))?;
             write_member(out, "pending_tabs", panes.pending_tabs())?;
+            write_member(out, "incidents", records.incident_log())?;
             write_member(out, "was_archive_unread", &self.was_archive_unread)?;
             out.push(b'}');
             self.store()

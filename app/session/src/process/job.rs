@@ -6,6 +6,8 @@ use std::{
     path::PathBuf,
 };
 
+use rustix::process::{Pid, getpgid};
+
 /// Shells that the configured one may replace itself with.
 const SHELLS: [&str; 13] = [
     "ash", "bash", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "pwsh", "sh", "tcsh", "zsh",
@@ -36,8 +38,21 @@ pub(crate) fn running_in_shell(pid: u32, configured_shell: &str) -> Option<Strin
     if !SHELLS.contains(&own.as_str()) && !file_name(configured_shell).bytes().take(MAX_NAME_BYTES).eq(own.bytes()) {
         return Some(own);
     }
-    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    name(children.split_whitespace().next()?.parse().ok()?)
+    name(*children(pid).first()?)
+}
+
+fn children(pid: u32) -> Vec<u32> {
+    let list = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    list.split_whitespace().filter_map(|child| child.parse().ok()).collect()
+}
+
+/// Returns the name of a shell's job: that of its leader, or of another member once that has exited, as in `ls | less`.
+pub(crate) fn group_name(group: u32, shell: u32) -> Option<String> {
+    let is_member = |child: &u32| {
+        let own = Pid::from_raw(child.cast_signed()).and_then(|child| getpgid(Some(child)).ok());
+        own.is_some_and(|own| own.as_raw_nonzero().get() == group.cast_signed())
+    };
+    name(group).or_else(|| name(children(shell).into_iter().find(is_member)?))
 }
 
 /// Returns the arguments of a process, unless they cannot be typed.

@@ -1,9 +1,11 @@
-//! The panes' records: their names on the bus, the [`recorder`], the [`time`] cursor, pipes and alerts ([`rules`]), and
-//! [`export`]. All I/O on the recording is returned as work for other threads.
+//! The panes' records: their names on the bus, the [`recorder`], the [`time`] cursor, pipes and alerts ([`rules`]),
+//! [`incidents`], and [`export`]. All I/O on the recording is returned as work for other threads.
 
 mod board;
 mod clock;
 mod export;
+mod incident_log;
+mod incidents;
 mod recorder;
 mod report;
 mod rules;
@@ -27,6 +29,8 @@ use crate::{
 };
 pub(crate) use board::{Board, NEW_ALERT};
 pub(crate) use export::{await_dump, export_path, replay_action, save_view};
+pub(crate) use incident_log::{IncidentLog, PaneIncidents};
+pub(crate) use incidents::IncidentTarget;
 pub(crate) use time::TimeKey;
 use track::PaneTrack;
 
@@ -52,6 +56,7 @@ pub(crate) struct Records {
     /// The recording that this session shows, if it is a replay.
     replay: Option<Recording>,
     rules: rules::RuleState,
+    incidents: incidents::IncidentState,
     cursor: TimeCursor,
     time: time::TimeState,
 }
@@ -69,6 +74,7 @@ impl Records {
             clock: None,
             replay: settings.replay().map(|replay| replay.recording().clone()),
             rules: rules::RuleState::default(),
+            incidents: incidents::IncidentState::default(),
             cursor: registry.time().clone(),
             time: time::TimeState::default(),
         }
@@ -154,6 +160,7 @@ impl Records {
     pub(crate) fn disconnect(&mut self, id: PaneId, panes: &mut Panes) {
         self.names.remove(&id.0);
         self.time.forget(id);
+        self.recheck_incidents();
         let Some(mut track) = self.tracks.remove(&id) else {
             return;
         };

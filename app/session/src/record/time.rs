@@ -244,8 +244,8 @@ impl Records {
     pub(crate) fn time_status(&self, cols: u16, panes: &Panes) -> Vec<StatusItem> {
         let alerts = match self.firing().as_slice() {
             [] => None,
-            // Beside the cursor a name would push the whole item off the line.
-            all if cols < WIDE_COLUMNS && self.position() != Cursor::Live => Some(format!("!{}", all.len())),
+            // A name would push the cursor off the line.
+            [_] if cols < WIDE_COLUMNS && self.position() != Cursor::Live => Some("! 1 alert".to_owned()),
             [one] => Some(format!("! {one:.20}")),
             all => Some(format!("! {} alerts", all.len())),
         };

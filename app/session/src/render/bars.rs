@@ -12,7 +12,7 @@ use qd_ui::{
 
 use super::{key_menu, leader_hints};
 use crate::{
-    chrome::{Chrome, tab_label},
+    chrome::{Chrome, keys_or_command, tab_label},
     clients::Client,
     panes::Panes,
     record::Records,
@@ -30,6 +30,8 @@ pub(crate) struct Bars {
     pub(super) session: String,
     pub(super) title: String,
     pub(super) tabs: Vec<TabItem>,
+    /// The numbers of the tabs that have an incident.
+    pub(super) incident_tabs: Vec<usize>,
     pub(super) mode: &'static str,
     /// The hints, the most useful first. Each one's index selects its actions on a click.
     pub(super) hints: Vec<Hint>,
@@ -40,26 +42,38 @@ pub(crate) struct Bars {
     /// Whether a menu, prompt or overlay depends on the hints.
     pub(super) needs_hints: bool,
     pub(super) status: Vec<StatusItem>,
+    /// The text for the part of the screen that the tab does not cover.
+    pub(super) size_notice: Option<String>,
 }
 
-/// Returns the status items that describe the clients, the zoom and unseen errors.
-pub(crate) fn status_items(client: &Client, attached: usize, model: &Model, chrome: &Chrome) -> Vec<StatusItem> {
+/// Returns the status items that describe the link, the zoom and unseen errors.
+pub(crate) fn status_items(client: &Client, model: &Model, chrome: &Chrome) -> Vec<StatusItem> {
     let errors = chrome.messages().unseen_errors();
     let mut items = Vec::new();
     let mut push = |text, role| items.push(StatusItem { text, role });
     if let Some(time) = client.round_trip(SLOW_LINK) {
         push(format!("link {} ms", time.as_millis()), Role::BarText);
     }
-    if attached > 1 {
-        push(format!("{attached} clients"), Role::BarText);
-    }
     if model.active_tab().is_some_and(|tab| tab.fullscreen) {
         push("zoomed".to_owned(), Role::BarText);
     }
     if errors > 0 {
-        push(format!("\u{2717} {errors} :messages"), Role::TabBell);
+        let errors = qd_kit::format::plural(errors as u64, "error");
+        push(format!("\u{2717} {errors} (:messages)"), Role::TabBell);
     }
     items
+}
+
+/// Returns the status item of a shared session. `limiters` other clients keep the tab smaller than this one's terminal.
+pub(crate) fn clients_status(attached: usize, limiters: usize) -> Option<StatusItem> {
+    let text = match limiters {
+        _ if attached < 2 => return None,
+        0 => format!("{attached} clients"),
+        1 => format!("{attached} clients, one limits the size"),
+        _ => format!("{attached} clients, {limiters} limit the size"),
+    };
+    let role = Role::BarText;
+    Some(StatusItem { text, role })
 }
 
 fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
@@ -105,10 +119,15 @@ impl Bars {
         let rewound = records.rewound_hints(client, model);
         let is_prompting = panes.is_prompting(model);
         let is_menu = !model.mode().is_base() && !matches!(model.mode(), Mode::Copy | Mode::Lock);
+        let incident_tabs = records.incident_tabs(model);
+        let numbered_tabs = (1..).zip(model.tabs());
         let mut bars = Self {
             session: settings.name().to_owned(),
             title: outer_title(settings.name(), model),
             tabs: tab_items(model, panes),
+            incident_tabs: numbered_tabs
+                .filter_map(|(number, tab)| incident_tabs.contains(&tab.id).then_some(number))
+                .collect(),
             mode: match (overlay, model.mode()) {
                 (Some(overlay), _) => overlay.mode(),
                 _ if rewound.is_some() => Mode::Nav.word(),
@@ -121,6 +140,7 @@ impl Bars {
             menu_hints: Vec::new(),
             needs_hints: is_menu || overlay.is_some() || is_prompting,
             status,
+            size_notice: None,
         };
         if settings.hints() == Hints::Off || model.bottom_bar().is_none() {
             return bars;
@@ -133,6 +153,17 @@ impl Bars {
             bars.add_key_hints(model, panes, settings);
         }
         bars
+    }
+
+    /// Explains beside the tab which client keeps it small, and how to detach that one.
+    pub(crate) fn explain_size(&mut self, limiter: &Client, keymap: &Keymap) {
+        let (label, size) = (limiter.label(), limiter.size());
+        self.size_notice = Some(format!(
+            "{label} is attached at {}x{}. To detach other clients, press {} and type \"clients\".",
+            size.cols,
+            size.rows,
+            keys_or_command(keymap, "palette")
+        ));
     }
 
     fn add(&mut self, actions: Vec<Action>, key: impl Into<String>, label: impl Into<String>) {

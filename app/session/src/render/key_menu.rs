@@ -47,7 +47,7 @@ fn heading(action: &Action) -> &'static str {
         (_, "palette" | "command-line" | "search-everything" | "help" | "last-picker", _) => FIND,
         (_, "tour-next" | "tour-skip", _) => SESSION,
         (_, "pane-picker" | "go-back", _) | (.., Some(Category::Focus)) => GO_TO,
-        (_, "report" | "root-view" | "end-root-view", _) | (.., Some(Category::Console)) => INCIDENT,
+        (_, "go-to-incident" | "report" | "root-view" | "end-root-view", _) | (.., Some(Category::Console)) => INCIDENT,
         (.., Some(Category::Panes)) => PANES,
         (.., Some(Category::Layout | Category::Floating)) => LAYOUT,
         (.., Some(Category::Tabs)) => TABS,

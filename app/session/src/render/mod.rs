@@ -33,10 +33,12 @@ use crate::{
     record::Records,
     settings::Settings,
 };
-pub(crate) use bars::{Bars, status_items};
+pub(crate) use bars::{Bars, clients_status, status_items};
 use pace::FrameLimiter;
 
 const ALL_ROWS: Range<u16> = 0..u16::MAX;
+/// A narrower strip beside the tab cannot hold a sentence.
+const MIN_NOTICE_COLUMNS: u16 = 16;
 
 /// The screens of the attached clients.
 #[derive(Default)]
@@ -91,6 +93,8 @@ impl Bars {
 pub(crate) struct Screen {
     caps: Capabilities,
     is_interactive: bool,
+    /// Whether the tab was larger than the screen when the chrome was last drawn.
+    is_cropped: bool,
     frame: Frame,
     painter: Painter,
     theme: ResolvedTheme,
@@ -118,6 +122,7 @@ impl Screen {
         Self {
             caps,
             is_interactive,
+            is_cropped: false,
             frame: Frame::new(size),
             painter: Painter::new(caps.paint),
             theme: resolve(settings.theme(), caps),
@@ -195,7 +200,8 @@ impl Screen {
         }
         // The redrawn areas. Floating panes over them must be redrawn too.
         let mut below: Vec<Rect> = Vec::new();
-        let mut changed = (is_whole || chrome.has_toasts() || !self.is_interactive).then_some(ALL_ROWS);
+        let has_own_bar = !self.is_interactive || self.is_cropped;
+        let mut changed = (is_whole || chrome.has_toasts() || has_own_bar).then_some(ALL_ROWS);
         let has_floats = placements.iter().any(|p| p.floating);
         for (i, p) in placements.iter().enumerate() {
             let (Some(slot), Some(info)) = (panes.get(p.pane), model.pane(p.pane)) else {
@@ -248,6 +254,7 @@ impl Screen {
     /// Draws the bars and the top overlay. Returns the sequence that sets the terminal's title, if that has changed.
     pub(crate) fn draw_chrome(&mut self, bars: Bars, model: &Model, chrome: &mut Chrome) -> Option<String> {
         let area = self.area(model);
+        self.is_cropped = area.w < model.size().cols || area.h < model.size().rows;
         let tab_bar = TabBar {
             session: &bars.session,
             tabs: &bars.tabs,
@@ -267,7 +274,7 @@ impl Screen {
         };
         let (frame, theme) = (&mut self.frame, &self.theme);
         let [top, bottom] = [model.tab_bar(), model.bottom_bar()].map(|row| Some(row?.intersect(area)));
-        let tab_hits = top.map(|row| tab_bar.draw(frame, row, theme));
+        let tab_hits = top.map(|row| tab_bar.draw_with_incidents(&bars.incident_tabs, frame, row, theme));
         let hint_hits = bottom.map(|row| hint_bar.draw(frame, row, theme));
         let menu_hits = bars.menu.as_ref().map(|menu| menu.draw(frame, menu_area, theme));
         let hint_hits = self
@@ -275,6 +282,9 @@ impl Screen {
             .or(hint_hits);
         self.drawn_chrome = chrome.generation();
         self.shade_rest(model.size());
+        if let Some(notice) = &bars.size_notice {
+            self.draw_beside_tab(notice, model.size());
+        }
         let mut border = toasts::bottom_border(&model.placements(), model.area().intersect(area));
         if let Some(top) = chrome.top() {
             let uncovered = border.map(|row| self.frame.row(row.y).to_vec());
@@ -307,16 +317,37 @@ impl Screen {
         }
     }
 
+    /// Draws a text in the shaded part: below the tab, or else to its right.
+    fn draw_beside_tab(&mut self, text: &str, tab: Size) {
+        let Size { cols, rows } = self.frame.size();
+        let below = Rect::new(1, tab.rows + 1, cols.saturating_sub(2), rows.saturating_sub(tab.rows + 1));
+        let right = Rect::new(tab.cols + 2, 1, cols.saturating_sub(tab.cols + 3), rows.saturating_sub(1));
+        let height = |area: &Rect| u16::try_from(qd_ui::wrap(text, area.w.into()).len()).unwrap_or(u16::MAX);
+        let has_room = |area: &Rect| area.w >= MIN_NOTICE_COLUMNS && height(area) <= area.h;
+        if let Some(mut area) = [below, right].into_iter().find(has_room) {
+            area.h = height(&area);
+            let (frame, theme) = (&mut self.frame, &self.theme);
+            let mut canvas = Canvas { frame, theme };
+            canvas.clear(area);
+            canvas.paragraph(area, text, Role::TextInfo);
+        }
+    }
+
     /// Draws the toasts, and sends what differs from the last frame.
     pub(crate) fn send(&mut self, composed: Composed, client: &mut Client, chrome: &Chrome) -> Connection {
         // A pane that was redrawn has also redrawn its border.
         let toasts = chrome.visible_toasts();
         toasts.draw_in(&self.toast_rows, &mut self.frame, &self.theme);
-        if !self.is_interactive {
-            // A read-only client's screen may be smaller than the session's.
-            let (size, hints) = (self.frame.size(), [Hint::new("q", "leave", usize::MAX)]);
+        // The screen of a read-only or dormant client may be smaller than the tab, whose own bar is then cut off.
+        let own_bar = if self.is_interactive {
+            self.is_cropped.then_some(("IDLE", "any key", "fits the tab to this terminal again"))
+        } else {
+            Some(("WATCH", "q", "leave"))
+        };
+        if let Some((mode, key, label)) = own_bar {
+            let (size, hints) = (self.frame.size(), [Hint::new(key, label, usize::MAX)]);
             let bar = HintBar {
-                mode: "WATCH",
+                mode,
                 mode_role: Role::ModeNav,
                 hints: &hints,
                 right: &[],

@@ -82,11 +82,10 @@ pub(super) fn draw_pane(
         let status = [status.as_str(), marks[0], marks[1]];
         let status: Vec<&str> = status.into_iter().filter(|t| !t.is_empty()).collect();
         let status = status.join(" \u{b7} ");
-        let title = if p.folded {
-            format!("\u{25b8} {}", info.label())
-        } else {
-            info.label().to_owned()
-        };
+        let mut title = s.frame_title(info.label());
+        if p.folded {
+            title.insert_str(0, "\u{25b8} ");
+        }
         // zellij's layouts give plugins narrow sidebars: strider has 16 of 80 columns.
         let is_sidebar =
             PaneFrame::is_compact(p.outer) && s.spec().kind == qd_mux::PaneSpec::PLUGIN && !p.inner.is_empty();

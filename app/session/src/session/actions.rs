@@ -289,6 +289,16 @@ impl Session {
             }
             Action::Session(op) => match Extension::from_action(action) {
                 Some(Extension::Report) => self.write_report()?,
+                Some(Extension::GoToIncident) => self.go_to_incident()?,
+                Some(Extension::ClientPicker) => {
+                    let own = client.or(self.clients.current()).filter(|_| self.clients.has_user());
+                    let picker = pickers::clients(own.ok_or(Error::NoClient)?, &self.clients, &self.model);
+                    self.chrome.open(picker);
+                }
+                Some(Extension::DetachOtherClients) => {
+                    let own = client.or(self.clients.last_typist()).ok_or(Error::NoClient)?;
+                    self.detach_clients(own, |id| id != own);
+                }
                 Some(extension) => self.root_action(client, extension)?,
                 None => return self.session_op(client, op, pane),
             },

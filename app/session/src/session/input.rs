@@ -13,7 +13,7 @@ use super::{Session, quit::is_quit_key};
 use crate::{
     builtin::Timeline,
     chrome::{Level, MouseCommand, relative_to},
-    clients::{Client, Connection, Incoming, Stage},
+    clients::{Client, Connection, Incoming, Stage, is_user_input},
     invocation::{on_pane, reply},
     overlays::{closes_on_leader, confirm, pickers},
     panes::Slot,
@@ -124,9 +124,15 @@ impl Session {
                 client.set_size(size);
                 self.renderer.reset(id, client, self.settings.theme());
                 self.fit_to_clients();
+                // Other clients show whether this one limits their size.
+                self.chrome.touch();
             }
             (Stage::Attached(AttachMode::Interactive), ClientMsg::Input(events)) => {
                 self.clients.note_typing(id);
+                if events.iter().any(is_user_input) && self.clients.note_use(id, Instant::now()) {
+                    self.fit_to_clients();
+                    self.chrome.touch();
+                }
                 for event in events {
                     let before = self.model.focused();
                     let is_typed = matches!(
@@ -229,6 +235,22 @@ impl Session {
         };
         self.clients.send_last(id, &ServerMsg::Detached { reason });
         self.after_leaving();
+    }
+
+    /// Detaches the chosen clients on behalf of the client `own`, and reports which those were.
+    pub(super) fn detach_clients(&mut self, own: u32, is_chosen: impl Fn(u32) -> bool) {
+        let mut labels = Vec::new();
+        for id in self.clients.ids(Client::is_attached) {
+            if is_chosen(id) {
+                labels.extend(self.clients.get(id).map(Client::label));
+                self.detach_client(id, if id == own { "detached" } else { "detached by another client" });
+            }
+        }
+        if labels.is_empty() {
+            self.chrome.toast(Level::Info, "there is no such client to detach");
+        } else if !is_chosen(own) {
+            self.chrome.report(Level::Info, format!("detached {}", labels.join(", ")));
+        }
     }
 
     /// Sends a client to another session.

@@ -286,6 +286,7 @@ impl Session {
         }
         self.clients.restore_views(saved.views);
         self.records.restore_names(saved.names);
+        self.records.restore_incident_log(saved.incidents);
         self.sync_rules();
         saved.slots
     }
@@ -400,6 +401,8 @@ impl Session {
         timeout.limit_to(self.follow_time(now));
         let (settings, chrome) = (&self.settings, &mut self.chrome);
         timeout.limit_to(self.records.evaluate_rules(now, &mut self.clients, settings, chrome));
+        let (model, panes, clients) = (&self.model, &self.panes, &mut self.clients);
+        timeout.limit_to(self.records.follow_incidents(now, model, panes, clients, settings, chrome));
         timeout.limit_to(chrome.tour_due(now, self.clients.has_attached(), settings.keymap(), settings.fronts()));
         self.serve_plugins(&mut timeout);
         if self.event_loop.is_running()
@@ -464,6 +467,7 @@ impl Session {
         for id in self.panes.touch_engines() {
             self.after_pane(id);
         }
+        self.records.recheck_incidents();
         self.poll_search();
     }
 
@@ -525,21 +529,29 @@ impl Session {
     fn send_frame(&mut self, id: u32, boost: Boost, now: Instant) {
         let quit_label = self.quit_label(id);
         let (model, current, attached) = (&self.model, self.clients.current(), self.clients.attached_count());
-        let Some((client, screen)) = self.clients.get_mut(id).zip(self.renderer.screen(id)) else {
-            return;
-        };
+        let Some(screen) = self.renderer.screen(id) else { return };
         let (panes, records) = (&mut self.panes, &mut self.records);
         let composed = screen.draw_panes((boost, now), current, model, panes, records, &self.chrome);
-        if composed.is_whole {
-            let mut status = render::status_items(client, attached, model, &self.chrome);
+        let mut title = None;
+        if let Some(client) = self.clients.get(id).filter(|_| composed.is_whole) {
+            let limiters = self.clients.size_limiters(id, model);
+            let mut status = render::status_items(client, model, &self.chrome);
             status.extend(self.persist.status(client.size().cols));
+            status.extend(records.incident_status(model, &self.settings));
             status.extend(records.time_status(client.size().cols, panes));
+            // A narrow bar drops items from the left, and the reason for its width should outlast the others.
+            let position = if limiters.is_empty() { 0 } else { status.len() };
+            status.splice(position..position, render::clients_status(attached, limiters.len()));
             status.extend(self.root.status());
             let mut bars = Bars::new(status, current, model, panes, records, &self.settings, &self.chrome);
             quit_label.into_iter().for_each(|label| bars.offer_quit(label));
-            let title = screen.draw_chrome(bars, model, &mut self.chrome);
-            title.iter().for_each(|title| client.push_extra(title.as_bytes()));
+            if let Some(limiter) = limiters.first() {
+                bars.explain_size(limiter, self.settings.keymap());
+            }
+            title = screen.draw_chrome(bars, model, &mut self.chrome);
         }
+        let Some(client) = self.clients.get_mut(id) else { return };
+        title.iter().for_each(|title| client.push_extra(title.as_bytes()));
         let connection = screen.send(composed, client, &self.chrome);
         self.after_client(id, connection);
     }

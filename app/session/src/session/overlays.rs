@@ -23,7 +23,8 @@ use crate::{
         search::SearchOverlay,
         sessions, viewers,
     },
-    persist, record,
+    persist,
+    record::{self, IncidentTarget},
 };
 
 fn is_theme_picker(open: &OpenOverlay) -> bool {
@@ -129,6 +130,10 @@ impl Session {
                 Some(begun) => self.chrome.open(prompts::begun_command(begun)),
                 None => self.run_line(client, &ids.concat()),
             },
+            (Purpose::Client, Submit::Pick { ids, .. }) => {
+                let chosen = ids.first().and_then(|id| id.parse().ok());
+                self.detach_clients(client, |id| Some(id) == chosen);
+            }
             (Purpose::CommandLine, Submit::Text(text)) => self.run_line(client, &text),
             (Purpose::Argument(name), Submit::Text(text)) => self.run_line(client, &format!("{name} {text}")),
             (Purpose::Session, Submit::Pick { ids, verb }) => {
@@ -443,6 +448,23 @@ impl Session {
                 TimelineRequest::Do(op) => self.run_actions(client, &[op.into()]),
             }
         }
+    }
+
+    /// Goes to the tab of the service that an incident harms, or else to its finding.
+    pub(super) fn go_to_incident(&mut self) -> Result<()> {
+        match self.records.visit_incident(&self.model, &self.settings)? {
+            IncidentTarget::OpenTab(pane) => drop(self.perform(None, Action::FocusPane(pane).into())?),
+            IncidentTarget::NewTab { reporter, name, spec } => {
+                let (name, spec) = (Some(name), Some(spec));
+                self.perform_for_pane(reporter, Action::NewTab { name, cwd: None, spec });
+            }
+            IncidentTarget::Finding(pane, record) => {
+                self.perform(None, Action::FocusPane(pane).into())?;
+                self.call_pane(pane, |pane| pane.reveal(&record))?;
+            }
+        }
+        self.records.finish_incident_visit(&self.model);
+        Ok(())
     }
 
     /// Closes the timeline, and shows a record in its pane.

@@ -198,7 +198,7 @@ impl Toasts {
         for (index, (mut segment, columns)) in segments.into_iter().zip(&widths).enumerate() {
             let is_counted = hidden > 0 && index + 1 == widths.len();
             let count = if is_counted {
-                format!(" (+{hidden})")
+                format!(" ({hidden} more)")
             } else {
                 String::new()
             };

@@ -28,6 +28,12 @@ pub struct FindingTracker {
 }
 
 impl FindingTracker {
+    /// Returns the findings of a scope that are not known to have ended, each after the ID of its incident.
+    pub fn open_incidents<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = (&'a str, &'a Finding)> {
+        let own = self.active.iter().filter(move |((own, _), _)| own == scope);
+        own.filter_map(|(_, active)| Some((active.incident.as_deref()?, &active.finding)))
+    }
+
     /// Returns a record for each finding that has begun, become more severe or ended since its scope was last checked.
     ///
     /// A check that sees less than the earlier one ends no finding, and neither does one in which its harm continues

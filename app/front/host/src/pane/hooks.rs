@@ -5,7 +5,7 @@ use std::sync::Arc;
 use qd_core::{Record, Timestamp};
 use qd_host_model::Finding;
 use qd_host_tables::Item;
-use qd_pane::{Refused, SessionHooks};
+use qd_pane::{Refused, SessionHooks, incident::Incident};
 
 use qd_tty::Size;
 
@@ -58,6 +58,10 @@ impl SessionHooks for HostView {
             .flat_map(|state| self.lists[FINDINGS].rows(state).table.rows());
         rows.filter(|row| matches!(row.item, Item::Finding(it) if qd_host::is_problem(it)))
             .count()
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.source.incidents()
     }
 
     fn is_restricted(&self) -> bool {

@@ -27,6 +27,11 @@ impl KubeView {
         }
     }
 
+    /// Returns whether a table has been loaded, and the cluster still responds.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.cluster.is_some() && self.snapshot.outage.is_none()
+    }
+
     /// Returns whether a prompt, question, menu or page has the keys, or details or a sheet are open.
     pub(crate) fn has_keys(pane: &KubePane) -> bool {
         pane.cx.has_dialog() || pane.cx.is_detail_open() || pane.view.sheet.is_some()

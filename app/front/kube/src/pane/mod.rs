@@ -40,6 +40,7 @@ pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("kube", "the pods and other resources of a Kubernetes cluster", open);
     kind.options = Some(&[
         "context",
+        "incidents",
         "kubeconfig",
         "namespace",
         "read-only",

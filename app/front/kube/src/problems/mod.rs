@@ -2,17 +2,18 @@
 //!
 //! The two are separate kit panes that draw the same tab bar, and only one is shown at a time.
 
+mod incidents;
 mod record;
 pub(crate) mod rows;
 mod view;
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, Canvas, ResourcePane, View};
 use qd_mux::{Action, Mode, PaneSpec};
-use qd_pane::{Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, Refused, option};
+use qd_pane::{Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, Refused, incident::Incident, option};
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
@@ -45,6 +46,11 @@ struct ClusterPane {
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let shows_problems = option(spec, "view").is_some_and(|name| name.eq_ignore_ascii_case(ProblemsView::NAME));
+    let reports_incidents = match option(spec, "incidents") {
+        None | Some("true") => true,
+        Some("false") => false,
+        Some(other) => return Err(Refused(format!("invalid `incidents` value `{other}`: expected true or false"))),
+    };
     let (mut resources_spec, mut problems_spec) = (spec.clone(), PaneSpec::default());
     if shows_problems {
         for key in ["view", "filter"] {
@@ -58,6 +64,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let mut problems = context.pane(ProblemsView::new(context, resources.view.tabs()), &problems_spec)?;
     problems.cx.detail.is_wrapped = true;
     problems.view.connect(resources.view.connection());
+    if reports_incidents {
+        problems.view.watch_incidents(view::MIN_PAUSE);
+    }
     Ok(Box::new(ClusterPane {
         resources,
         problems,
@@ -93,6 +102,19 @@ impl ClusterPane {
         (self.shows_problems, self.has_switched, self.visited) = (true, true, None);
         self.problems.view.connect(self.resources.view.connection());
         self.problems.refresh();
+    }
+
+    /// Checks the cluster for incidents if that is due. It waits while the tables cannot be loaded, so that a login that
+    /// has expired does not run its credential plugin again and again.
+    fn check_in_background(&mut self) {
+        if !self.problems.view.is_background_check_due() {
+            return;
+        }
+        self.resources.update();
+        if self.resources.view.is_connected() {
+            self.problems.view.connect(self.resources.view.connection());
+            self.problems.view.start_check();
+        }
     }
 
     /// Returns whether `event`, sent to the resource pane, asks for the Problems tab.
@@ -204,7 +226,21 @@ impl Pane for ClusterPane {
     }
 
     fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
-        self.resources.reveal(record)
+        let field = |name| record.get(name).map(|value| value.to_string());
+        let (Some(rule), Some(subject)) = (field("rule"), field("subject")) else {
+            return self.resources.reveal(record);
+        };
+        self.show_problems();
+        if let Some(key) = self.problems.view.finding_key(field("incident").as_deref(), &rule, &subject) {
+            self.problems.apply_filter("")?;
+            self.problems.cx.select(key);
+            self.problems.refresh();
+        }
+        Ok(())
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.problems.view.incidents()
     }
 
     fn selected_time(&self) -> Option<Timestamp> {
@@ -229,6 +265,7 @@ impl Pane for ClusterPane {
 
     fn events(&mut self) -> Vec<PaneEvent> {
         self.problems.view.poll_check();
+        self.check_in_background();
         let (mut events, mut hidden) = (self.resources.events(), self.problems.events());
         if self.shows_problems {
             std::mem::swap(&mut events, &mut hidden);

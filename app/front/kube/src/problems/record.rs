@@ -6,6 +6,8 @@ use qd_bus::Outlet;
 use qd_core::Severity;
 use qd_diagnosis_store::{FactWriter, KUBE_STREAM};
 use qd_kube::{FindingTracker, Findings};
+use qd_kube_client::ClusterRef;
+use qd_pane::incident::Incident;
 use qd_redact::Redactor;
 
 /// The state that one pane's checks share. They use it on their own tasks, off the session's thread.
@@ -22,7 +24,8 @@ impl CheckRecorder {
         }
     }
 
-    pub(super) fn record(&self, all: &Findings) {
+    /// Returns the incidents that are open after the check.
+    pub(super) fn record(&self, all: &Findings, cluster: &ClusterRef) -> Vec<Incident> {
         let (writer, tracker) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, windows) = (self.outlet.bus().clock().now(), std::slice::from_ref(&all.window));
         let mut records = tracker.update(all, self.outlet.source(), now);
@@ -37,5 +40,6 @@ impl CheckRecorder {
             );
         }
         self.outlet.publish(records);
+        super::incidents::list(all, tracker, cluster)
     }
 }

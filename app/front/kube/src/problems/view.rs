@@ -1,4 +1,4 @@
-//! The Problems tab. It checks the cluster only while it is drawn.
+//! The Problems tab. It checks the cluster often while it is drawn, and otherwise only for the session's incidents.
 
 use std::{
     sync::Arc,
@@ -11,11 +11,12 @@ use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line};
 use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
 use qd_kube_client::Client;
 use qd_os::text::escape_line;
-use qd_pane::{Fronts, OpenContext, SessionHooks, view::no_match_text};
+use qd_pane::{Fronts, OpenContext, SessionHooks, incident::Incident, view::no_match_text};
 use qd_ui::Role;
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
+    incidents,
     record::CheckRecorder,
     rows::{self, COLUMNS, severity_role},
 };
@@ -24,8 +25,11 @@ use crate::{
     why::{WhyLink, why_action},
 };
 
-const MIN_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const MIN_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The same bounds while the tab is not drawn. A failed check is followed by the longest pause of a drawn tab.
+const MIN_BACKGROUND_PAUSE: Duration = Duration::from_secs(15);
+const MAX_BACKGROUND_PAUSE: Duration = Duration::from_secs(300);
 /// The pause after a check is this many times its duration, which bounds the load on a large cluster.
 const PAUSE_FACTOR: u32 = 20;
 const LABEL_WIDTH: usize = 11;
@@ -44,16 +48,22 @@ pub(super) enum Action {
     Refresh,
 }
 
+/// The findings of a check, and its open incidents.
+type CheckResult = Result<(Findings, Vec<Incident>), Error>;
+
 /// A running check, which stops when dropped.
 struct Check {
-    task: JoinHandle<()>,
-    result: oneshot::Receiver<(Option<Client>, Result<Findings, Error>)>,
+    _task: TaskGuard,
+    result: oneshot::Receiver<(Option<Client>, CheckResult)>,
     started: Instant,
 }
 
-impl Drop for Check {
+/// A task that stops when this is dropped.
+struct TaskGuard(JoinHandle<()>);
+
+impl Drop for TaskGuard {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 
@@ -68,6 +78,10 @@ pub(super) struct ProblemsView {
     client: Option<Client>,
     check: Option<Check>,
     next_check: Instant,
+    /// When to check although the tab is not drawn, and the task that wakes the session then. It is `None` if the pane
+    /// reports no incidents.
+    background_check: Option<(Instant, TaskGuard)>,
+    incidents: Arc<[Incident]>,
     /// The last result, which stays while later checks fail.
     findings: Option<Findings>,
     error: Option<Error>,
@@ -91,6 +105,8 @@ impl ProblemsView {
             client: None,
             check: None,
             next_check: Instant::now(),
+            background_check: None,
+            incidents: Arc::default(),
             findings: None,
             error: None,
             version: 0,
@@ -123,10 +139,48 @@ impl ProblemsView {
                 .take_if(|_| connection.config != old.config || connection.cluster != old.cluster);
             (self.connection, self.check, self.findings, self.error) = (connection, None, None, None);
             (self.next_check, self.version) = (Instant::now(), self.version + 1);
+            self.incidents = Arc::default();
+            self.delay_background_check(MIN_PAUSE);
         }
     }
 
-    fn start_check(&mut self) {
+    /// Makes the pane report incidents, for which it checks the cluster also while the tab is not drawn.
+    pub(super) fn watch_incidents(&mut self, first_delay: Duration) {
+        let (due, wake) = (Instant::now() + first_delay, self.wake.clone());
+        let timer = self.runtime.spawn(async move {
+            tokio::time::sleep_until(due.into()).await;
+            wake();
+        });
+        self.background_check = Some((due, TaskGuard(timer)));
+    }
+
+    fn delay_background_check(&mut self, pause: Duration) {
+        if self.background_check.is_some() {
+            self.watch_incidents(pause);
+        }
+    }
+
+    pub(super) fn is_background_check_due(&self) -> bool {
+        let due = self.background_check.as_ref().map(|(due, _)| *due);
+        self.check.is_none() && due.is_some_and(|due| Instant::now() >= due)
+    }
+
+    pub(super) fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.background_check.as_ref().map(|_| Arc::clone(&self.incidents))
+    }
+
+    /// Returns the row key of the finding that describes an incident. One of another pane is found by its rule and subject.
+    pub(super) fn finding_key(&self, incident: Option<&str>, rule: &str, subject: &str) -> Option<String> {
+        let incident = self.incidents.iter().find(|own| Some(own.id.as_str()) == incident);
+        let cluster = self.client.as_ref().map(Client::cluster);
+        let is_wanted = |finding: &&Finding| match incident.zip(cluster.as_ref()) {
+            Some((incident, cluster)) => incident.keys.first() == Some(&incidents::finding_key(cluster, &finding.key)),
+            None => finding.rule == rule && finding.subject.to_string() == subject,
+        };
+        Some(self.findings.as_ref()?.findings.iter().find(is_wanted)?.key.clone())
+    }
+
+    pub(super) fn start_check(&mut self) {
         let (Connection { config, cluster, scope }, known, wake) =
             (self.connection.clone(), self.client.clone(), self.wake.clone());
         let (sender, result) = oneshot::channel();
@@ -137,17 +191,17 @@ impl ProblemsView {
                 None => Client::connect_to(&config, cluster).await,
             };
             let findings = match &client {
-                Ok(client) => qd_kube::fetch_findings(client, &scope).await,
+                Ok(client) => qd_kube::fetch_findings(client, &scope).await.map(|all| {
+                    let incidents = recorder.record(&all, &client.cluster());
+                    (all, incidents)
+                }),
                 Err(error) => Err(error.clone().into()),
             };
-            if let Ok(all) = &findings {
-                recorder.record(all);
-            }
             let _closed = sender.send((client.ok(), findings));
             wake();
         });
         let started = Instant::now();
-        self.check = Some(Check { task, result, started });
+        self.check = Some(Check { _task: TaskGuard(task), result, started });
     }
 
     /// Collects the result of a check. It runs while the tab is hidden too, so that the check's duration is right.
@@ -161,11 +215,19 @@ impl ProblemsView {
                 Err(Error::Unavailable("the check stopped unexpectedly".to_owned())),
             ),
         };
-        self.next_check = Instant::now() + (check.started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        let pause = check.started.elapsed() * PAUSE_FACTOR;
+        self.next_check = Instant::now() + pause.clamp(MIN_PAUSE, MAX_PAUSE);
         (self.client, self.check, self.version) = (client, None, self.version + 1);
         match result {
-            Ok(findings) => (self.findings, self.error) = (Some(findings), None),
-            Err(error) => self.error = Some(error),
+            Ok((findings, mut open)) => {
+                incidents::add_ended(&mut open, &self.incidents, &findings);
+                (self.findings, self.error, self.incidents) = (Some(findings), None, open.into());
+                self.delay_background_check(pause.clamp(MIN_BACKGROUND_PAUSE, MAX_BACKGROUND_PAUSE));
+            }
+            Err(error) => {
+                self.error = Some(error);
+                self.delay_background_check(MAX_PAUSE);
+            }
         }
     }
 

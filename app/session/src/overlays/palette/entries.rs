@@ -25,8 +25,9 @@ const TITLES: &str = include_str!("titles.txt");
 /// The bonus of entries with a title and phrases of their own, over rare commands and the machine's programs.
 const COMMON_BONUS: usize = 20;
 /// Actions that need no confirmation, but must not run by accident.
-const RISKY_ACTIONS: [&str; 6] = [
+const RISKY_ACTIONS: [&str; 7] = [
     "clear",
+    "detach-other-clients",
     "end-root-view",
     "paste-buffer",
     "rerun-pane",

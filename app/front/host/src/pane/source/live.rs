@@ -11,11 +11,12 @@ use qd_host::{
 };
 use qd_pane::{
     OpenContext, Refused,
+    incident::Incident,
     view::{EngineGuard, refused},
 };
 use qd_redact::Redactor;
 
-use super::HostData;
+use super::{HostData, incidents};
 
 /// For how long after a time its sample may still arrive, and the pause between attempts to load it.
 const SAMPLE_DELAY: Duration = Duration::from_secs(30);
@@ -31,11 +32,23 @@ struct Publisher {
     outlets: Mutex<Vec<Arc<Outlet>>>,
     /// When a finding last caused a commit of the history.
     last_commit: Mutex<Option<Mono>>,
+    /// Replaced only when they change.
+    incidents: Mutex<Arc<[Incident]>>,
 }
 
 impl Publisher {
+    fn list_incidents(&self, update: &Update) {
+        let window = self.history.window(update.state.sample.time);
+        let listed = incidents::list(&update.state, &window.map(HostFacts::new).unwrap_or_default());
+        let mut current = self.incidents.lock();
+        if **current != *listed {
+            *current = listed.into();
+        }
+    }
+
     /// Uses the oldest pane that is recorded, or else the oldest one. Returns why the update could not be stored.
     fn publish(&self, update: &Update) -> Option<String> {
+        self.list_incidents(update);
         let outlets = self.outlets.lock().clone();
         let recorded = outlets.iter().find(|outlet| outlet.recorder().is_some());
         let outlet = recorded.or(outlets.first())?;
@@ -110,6 +123,10 @@ impl LiveSource {
 
     pub(super) fn handle(&self) -> &EngineHandle<HostEngine> {
         &self.engine.handle
+    }
+
+    pub(super) fn incidents(&self) -> Arc<[Incident]> {
+        Arc::clone(&self.engine.publisher.incidents.lock())
     }
 
     pub(super) fn data(&self) -> HostData {

@@ -1,5 +1,6 @@
 //! The host pane's data: the live engine, or its history at the time cursor.
 
+mod incidents;
 mod live;
 mod loader;
 
@@ -11,7 +12,7 @@ use qd_host::{
     history::{Storage, load_with_facts},
 };
 use qd_host_model::{Change, HostSnapshot};
-use qd_pane::{OpenContext, PendingLoads, Recording, Refused};
+use qd_pane::{OpenContext, PendingLoads, Recording, Refused, incident::Incident};
 
 use live::LiveSource;
 use loader::Loader;
@@ -97,6 +98,14 @@ impl HostSource {
             (Some(loader), _) => loader.data(),
             (None, Origin::Live(live)) => live.data(),
             (None, Origin::Replay(_)) => HostData::default(),
+        }
+    }
+
+    /// Returns the incidents of the present, whatever time is chosen. A replay has none.
+    pub(super) fn incidents(&self) -> Option<Arc<[Incident]>> {
+        match &self.origin {
+            Origin::Live(live) => Some(live.incidents()),
+            Origin::Replay(_) => None,
         }
     }
 

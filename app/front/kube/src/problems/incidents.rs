@@ -1,0 +1,75 @@
+//! Lists a cluster's incidents for the session.
+
+use qd_diagnosis::{Diagnosis, Step, diagnose};
+use qd_kit::service::{ServiceRef, Workload};
+use qd_kube::{FindingTracker, Findings};
+use qd_kube_client::ClusterRef;
+use qd_pane::incident::{HarmedService, Incident};
+
+/// The kinds that have a service's tab.
+const WORKLOAD_KINDS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
+
+/// Returns the key by which the session recognises a finding, whichever pane reports it.
+pub(super) fn finding_key(cluster: &ClusterRef, key: &str) -> String {
+    format!("kube {} finding {key}", cluster.id)
+}
+
+fn workload_of(step: &Step, cluster: &ClusterRef) -> Option<HarmedService> {
+    let (kind, name) = step.entity.name.split_once('/')?;
+    if !WORKLOAD_KINDS.contains(&kind) {
+        return None;
+    }
+    let mut workload = Workload::new(&step.entity.name, &step.entity.instance);
+    workload.context.clone_from(&cluster.config.context);
+    let kubeconfig = cluster.config.kubeconfig.as_ref();
+    workload.kubeconfig = kubeconfig.map(|files| files.display().to_string());
+    Some(HarmedService::new(name, ServiceRef::Workload(workload)))
+}
+
+/// Returns the failing workload that is closest to the cause, or else any that the cause affects.
+fn harmed_workload(diagnosis: &Diagnosis, cluster: &ClusterRef) -> Option<HarmedService> {
+    let affected = diagnosis.steps().filter(|step| step.is_on_path());
+    let mut steps = diagnosis.victims().chain(affected);
+    steps.find_map(|step| workload_of(step, cluster))
+}
+
+/// Returns the incidents of a check, which `tracker` must have been updated with.
+pub(super) fn list(all: &Findings, tracker: &FindingTracker, cluster: &ClusterRef) -> Vec<Incident> {
+    let report = diagnose(std::slice::from_ref(&all.window));
+    let mut findings = Vec::from_iter(tracker.open_incidents(&all.window.scope));
+    // An incident is described by its worst finding that still holds.
+    let diagnosis_of = |key: &str| report.diagnoses.iter().find(|own| own.cause.condition.key == key);
+    findings.sort_by_cached_key(|(_, finding)| std::cmp::Reverse(diagnosis_of(&finding.key).map(|own| own.severity)));
+    let mut incidents = Vec::<Incident>::new();
+    for (id, finding) in findings {
+        let diagnosis = diagnosis_of(&finding.key);
+        let victims = diagnosis.into_iter().flat_map(Diagnosis::victims);
+        let victims = victims.map(|step| format!("kube {} object {} {}", cluster.id, step.entity.instance, step.entity));
+        let keys = [finding_key(cluster, &finding.key)].into_iter().chain(victims);
+        if let Some(known) = incidents.iter_mut().find(|known| known.id == id) {
+            known.keys.extend(keys);
+            continue;
+        }
+        let mut incident = Incident::default();
+        (incident.id, incident.keys) = (id.to_owned(), keys.collect());
+        incident.is_outage = diagnosis.is_some_and(Diagnosis::is_outage);
+        incident.service = diagnosis.and_then(|diagnosis| harmed_workload(diagnosis, cluster));
+        incident.severity = finding.severity;
+        incident.summary.clone_from(&finding.summary);
+        (incident.rule, incident.subject) = (finding.rule.to_owned(), finding.subject.to_string());
+        (incident.since, incident.began_earlier) = (finding.since, finding.began_earlier);
+        incidents.push(incident);
+    }
+    incidents
+}
+
+/// Appends the incidents of the previous check that this one, at `all.time`, has found to be over.
+pub(super) fn add_ended(incidents: &mut Vec<Incident>, previous: &[Incident], all: &Findings) {
+    for old in previous.iter().filter(|old| old.ended.is_none()) {
+        if incidents.iter().all(|open| open.id != old.id) {
+            let mut ended = old.clone();
+            ended.ended = Some(all.time);
+            incidents.push(ended);
+        }
+    }
+}
