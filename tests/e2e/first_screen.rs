@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    harness::{House, qd, until},
+    harness::{House, installed, qd, until},
     term::Term,
 };
 
@@ -106,6 +106,29 @@ fn space_goes_to_a_new_problem_and_to_the_focus() {
             (heights(&house) == expected).then_some(())
         });
     }
+}
+
+#[test]
+fn a_blank_shell_lends_its_space_to_hidden_services() {
+    if !installed("python3") {
+        return;
+    }
+    let house = House::new();
+    std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).unwrap();
+    // Each child is a service by its name, and ends with the parent's input.
+    let script = "import os, socket\n\
+                  for n in range(16):\n \
+                  if not os.fork(): break\n\
+                  open('/proc/self/comm', 'w').write(f'lend{os.getpid()}')\n\
+                  listener = socket.create_server(('127.0.0.1', 0))\n\
+                  os.read(0, 1)";
+    let mut command = Command::new("python3");
+    let mut servers = command.args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+    let t = house.term(&[], 160, 45);
+    t.wait_prompt();
+    wait_sizes(&house, [(158, 9), (158, 24), (158, 4)]);
+    drop(servers.stdin.take());
+    servers.wait().unwrap();
 }
 
 #[test]
@@ -236,7 +259,7 @@ fn without_a_finding_the_processes_and_services_are_shown() {
         t.wait("the lists and the charts", |screen| {
             let text = screen.contents();
             let is_wide = text.contains("PROCESS  ") && text.contains("0\u{2013}100%");
-            text.contains("REQ/MIN  ERRORS") && is_wide == (cols > 80)
+            text.contains("REQ/S  ERRORS") && is_wide == (cols > 80)
         });
     }
     let title = house.list("list-panes")[2]["title"].to_string();

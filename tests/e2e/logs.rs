@@ -712,7 +712,7 @@ fn a_large_log_is_indexed_when_its_pane_gets_the_focus() {
         &format!("layout {{ tab {{ pane focus=#true; pane kind=\"logs\" {{ path {path:?}; }}; }}; }}\n"),
     );
     let t = house.term(&["--layout", "logs"], 120, 30);
-    t.wait_text("1,024+ (end only)");
+    t.wait_text("1,024 (end only)");
     house.act("focus-pane-id 2");
     t.wait_text("5,120 \u{25cf}follow");
 }

@@ -343,8 +343,6 @@ fn a_new_session_has_a_search_of_its_directory_and_it_is_usable_at_any_size() {
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
     t.leader("5");
-    t.wait_text("working directory");
-    t.send("\r");
     t.wait_text("type a pattern");
     t.send("one needle");
     t.wait_text("here.txt  1");

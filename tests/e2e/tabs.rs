@@ -246,11 +246,11 @@ fn a_chosen_etcd_leaves_the_sessions_store_to_scripts_and_pipes() {
     etcd.assert_not_contacted();
     choose(&terminal, &etcd.address);
     etcd.wait_contacted();
-    terminal.wait_gone("choose a store");
+    terminal.wait_gone("found etcd");
     terminal.send("\x1b");
-    terminal.wait_text("choose a store");
+    terminal.wait_text("found etcd");
     terminal.send("\r");
-    terminal.wait_gone("choose a store");
+    terminal.wait_gone("found etcd");
 
     house.ok(&["--session", "main", "kv", "put", "ship", "Ada"]);
     until("the piped record", || {
@@ -312,11 +312,6 @@ fn commands_that_look_leave_the_users_list_on_the_screen() {
     assert!(!house.ok(&["vm", "ls"]).contains("demo"));
     assert_eq!(pane(&house, "vm")["lazy"], true);
 
-    terminal.leader("5");
-    terminal.wait_text("choose");
-    house.act(&format!("dump-screen --pane-id {}", pane(&house, "search")["id"]));
-    assert_eq!(pane(&house, "search")["lazy"], true);
-
     // The session's own store starts behind its list.
     terminal.leader("3");
     terminal.wait_text("choose a store");
@@ -371,12 +366,62 @@ fn found_stores_come_first_and_escape_returns_from_the_running_sample() {
 }
 
 #[test]
-fn a_directory_is_chosen_from_the_list_or_typed() {
+fn the_only_store_opens_on_an_enter_that_comes_before_the_list() {
+    if !installed("python3") {
+        return;
+    }
+    let house = default_house();
+    let redis = Server::start(&house, "redis-server");
+    let terminal = attach(&house);
+    terminal.leader("3\r");
+    redis.wait_contacted();
+    terminal.wait_text("Esc back");
+    terminal.send("\x1b");
+    for text in [
+        "found redis",
+        "\u{2500} Sample \u{2500}",
+        "attach to it, read-only (",
+        "3 Prefixes",
+    ] {
+        terminal.wait_text(text);
+    }
+    assert_eq!(pane(&house, "kv")["lazy"], true);
+}
+
+#[test]
+fn the_search_tab_takes_text_at_once_and_keeps_another_directory() {
     let house = default_house();
     house.file("home/notes.txt", "the one needle\n");
     house.file("else where/other.txt", "the one needle\n");
     let terminal = attach(&house);
     terminal.leader("5");
+    terminal.wait_text("Type to search");
+    // The home directory is the last of at most five.
+    terminal.send("\x1b[B".repeat(4) + "one needle");
+    terminal.wait_text("notes.txt  1");
+    terminal.wait_text("1 match in");
+
+    terminal.send("\x0fnowhere\r");
+    terminal.wait_text("cannot search");
+    terminal.send("\x15../else where\r");
+    terminal.wait_text("other.txt  1");
+    terminal.wait_gone("notes.txt");
+    assert!(house.act("dump-layout").contains("else where"));
+    house.ok(&["upgrade"]);
+    terminal.wait_text("Type to search");
+    terminal.send("one needle");
+    terminal.wait_text("1 match in");
+    terminal.wait_text("other.txt  1");
+}
+
+#[test]
+fn a_directory_is_chosen_from_the_list_or_typed() {
+    let house = default_house();
+    house.file("home/notes.txt", "the one needle\n");
+    house.file("else where/other.txt", "the one needle\n");
+    let terminal = attach(&house);
+    house.act("new-tab --kind search --arg choose=true");
+    terminal.wait_text("choose a directory");
     terminal.wait_text("/etc");
     // Keys that follow Enter at once reach the search.
     terminal.send("Gk\rone needle");

@@ -72,7 +72,7 @@ FOREGROUND = {
 }
 # Commands that fill the session's shell until `q`, and what each must show there.
 TOOLS = {
-    "qd logs  ": r"(?s)ERR/MIN.*nginx +system",
+    "qd logs  ": r"(?s)ERRORS/S.*nginx +system",
     "qd logs nginx  ": "(?s)worker started.*upstream timed out",
     "qd logs app.log": "(?s)order paid.*upstream timed out",
     "make 2>&1 | qd logs": "no makefile found",

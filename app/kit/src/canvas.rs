@@ -146,6 +146,14 @@ impl Canvas<'_> {
         self.styled(area, &text.to_uppercase(), self.heading_style(Role::TextInfo))
     }
 
+    /// Draws the heading of a part of a list, in a rule that fills the first row of an area.
+    pub fn section_heading(&mut self, area: Rect, text: &str) {
+        let rule = self.theme.marks().horizontal;
+        let rest = self.text(area, rule, Role::PaneFrame);
+        let rest = self.text(rest, &format!(" {text} "), Role::TextDim);
+        self.text(rest, &rule.repeat(rest.w.into()), Role::PaneFrame);
+    }
+
     pub(crate) fn heading_style(&self, role: Role) -> Style {
         let mut style = bold(self.theme.on(role, Role::BarBackground));
         // Without a colour, bold alone would look like a row with a warning.

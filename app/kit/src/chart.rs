@@ -270,11 +270,12 @@ impl Chart {
         }
 
         let axis = row_at(area, usize::from(area.h.saturating_sub(1)));
-        let rest = canvas.text(axis, &format!("-{}s ", usize::from(columns) * step), Role::TextDim);
-        let end = match &self.data {
-            ChartData::Values(_, end) if self.is_past => format!(" {}", format::clock(*end)),
-            _ => " now".to_owned(),
+        let (direction, end) = match &self.data {
+            ChartData::Values(_, end) if self.is_past => ("earlier", format!(" {}", format::clock(*end))),
+            _ => ("ago", " now".to_owned()),
         };
+        let start = format!("{} {direction} ", span_text(usize::from(columns) * step));
+        let rest = canvas.text(axis, &start, Role::TextDim);
         let length = usize::from(rest.w).saturating_sub(end.len());
         let rule = canvas.theme.marks().horizontal.repeat(length);
         let rest = canvas.text(rest, &rule, Role::PaneFrame);
@@ -282,9 +283,22 @@ impl Chart {
     }
 }
 
+/// Formats the length of an axis. From two minutes on, it is rounded to minutes.
+fn span_text(seconds: usize) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        _ => format::age(seconds as u64 + 30),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_axis_is_labelled_in_minutes() {
+        assert_eq!([37, 119, 231, 300].map(span_text), ["37 s", "119 s", "4 min", "5 min"]);
+    }
 
     fn rates(totals: &[(f64, u64)], now: f64, count: u16) -> Vec<Option<u64>> {
         let series = Series::default();

@@ -11,7 +11,7 @@ const MIN_TEXT_WIDTH: u16 = 15;
 /// The same for any text in the second column.
 const MIN_SECOND_WIDTH: u16 = 6;
 /// The cells that the count of hidden columns takes, if they are spare.
-const HIDDEN_COUNT_WIDTH: u16 = 4;
+const HIDDEN_COUNT_WIDTH: u16 = 9;
 
 /// A column that may be shown. All widths exclude the gap.
 pub(crate) struct Candidate<'a> {

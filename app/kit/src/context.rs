@@ -158,6 +158,13 @@ impl<V: View> Context<V> {
         &self.state().rows
     }
 
+    /// Returns the height that the table of [`Context::rows`] needs, with its header and the headings of its sections.
+    #[must_use]
+    pub fn table_height(&self) -> u16 {
+        let headings = crate::row::section_headings(self.rows()).flatten().count();
+        crate::canvas::to_u16(1 + headings + self.rows().len())
+    }
+
     /// Returns the selected row.
     #[must_use]
     pub fn selected_row(&self) -> Option<&Row<V::Item>> {

@@ -168,6 +168,7 @@ pub struct Row<T> {
     /// Whether a mark is drawn before the row.
     pub is_marked: bool,
     pub(crate) role: Role,
+    pub(crate) section: Option<&'static str>,
     pub(crate) cells: Vec<Cell>,
 }
 
@@ -180,6 +181,7 @@ impl<T> Row<T> {
             time: None,
             is_marked: false,
             role: Role::Text,
+            section: None,
             cells: Vec::new(),
         }
     }
@@ -192,6 +194,7 @@ impl<T> Row<T> {
             time: self.time,
             is_marked: self.is_marked,
             role: self.role,
+            section: self.section,
             cells: self.cells,
         }
     }
@@ -261,6 +264,13 @@ impl<T> Row<T> {
         self
     }
 
+    /// Lists it under a heading, which adjacent rows share. A sorted or very low table has no headings.
+    #[must_use]
+    pub fn section(mut self, heading: &'static str) -> Self {
+        self.section = Some(heading);
+        self
+    }
+
     /// Returns the displayed text of a cell.
     #[must_use]
     pub fn cell_text(&self, column: usize) -> &str {
@@ -300,6 +310,16 @@ impl<T> Row<T> {
         };
         if sort.is_descending { order.reverse() } else { order }
     }
+}
+
+/// Returns the heading above each of these adjacent rows, if it starts a section.
+pub(crate) fn section_headings<'a, T: 'a>(
+    rows: impl IntoIterator<Item = &'a Row<T>>,
+) -> impl Iterator<Item = Option<&'static str>> {
+    rows.into_iter().scan(None, |previous, row| {
+        let starts_section = std::mem::replace(previous, row.section) != row.section;
+        Some(row.section.filter(|_| starts_section))
+    })
 }
 
 /// Sorts stably. It orders indexes, so that the binary has one copy of the algorithm instead of one for each pane.

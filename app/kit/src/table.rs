@@ -11,10 +11,14 @@ use crate::{
     Canvas, Column, Focus, Row, RowSource, Scroll,
     canvas::{escape, indent, row_at, to_u16},
     column_fit::{self, Candidate, GAP},
+    format::plural,
+    row::section_headings,
 };
 
 /// Columns before the first cell, for the pointer and the mark.
 const GUTTER: u16 = 2;
+/// A lower table gives all its lines to rows.
+const MIN_HEIGHT_FOR_SECTIONS: u16 = 4;
 
 /// Returns the end of a text after an ellipsis, or `None` if the whole text fits.
 fn cut_start(text: &str, columns: usize) -> Option<String> {
@@ -50,6 +54,14 @@ pub(crate) enum HeaderTarget {
     Arrow(isize),
 }
 
+/// A line of a table's body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum BodyLine {
+    Heading(&'static str),
+    /// The row with this index.
+    Row(usize),
+}
+
 /// The selection and scroll position of a table. The rows belong to the caller.
 #[derive(Debug, Default)]
 pub struct Table {
@@ -74,6 +86,8 @@ pub struct Table {
     top: usize,
     /// Where the rows were last drawn.
     body: Rect,
+    /// The lines that were last drawn there.
+    lines: Vec<BodyLine>,
 }
 
 impl Table {
@@ -141,11 +155,8 @@ impl Table {
 
     /// Selects the row at a screen position. Returns false if there is none.
     pub fn click<T: Clone>(&mut self, x: u16, y: u16, rows: &dyn RowSource<T>) -> bool {
-        let row = self
-            .body
-            .contains(x, y)
-            .then(|| rows.row(self.top + usize::from(y - self.body.y)))
-            .flatten();
+        let clicked = self.row_areas().find(|(_, area)| area.contains(x, y));
+        let row = clicked.and_then(|(index, _)| rows.row(index));
         row.map(|row| self.select(row.key.clone())).is_some()
     }
 
@@ -166,12 +177,20 @@ impl Table {
         Some(self.header_targets.iter().rfind(|(area, _)| area.contains(x, y))?.1)
     }
 
+    /// Returns the index of each visible row, and where it was last drawn.
+    fn row_areas(&self) -> impl Iterator<Item = (usize, Rect)> {
+        self.lines.iter().enumerate().filter_map(|(offset, line)| match line {
+            BodyLine::Row(index) => Some((*index, row_at(self.body, offset))),
+            BodyLine::Heading(_) => None,
+        })
+    }
+
     /// Returns the index of each visible row, and where its cell of a column was last drawn.
     pub(crate) fn cell_areas(&self, column: usize) -> impl Iterator<Item = (usize, Rect)> {
         let is_heading = |target: &HeaderTarget| matches!(target, HeaderTarget::Column(index) if *index == column);
         let heading = self.header_targets.iter().find(|(_, target)| is_heading(target));
-        let rows = (0..usize::from(self.body.h)).map(|offset| (self.top + offset, row_at(self.body, offset)));
-        rows.filter_map(move |(index, row)| heading.map(|(cell, _)| (index, Rect::new(cell.x, row.y, cell.w, row.h))))
+        self.row_areas()
+            .filter_map(move |(index, row)| heading.map(|(cell, _)| (index, Rect::new(cell.x, row.y, cell.w, row.h))))
     }
 
     /// Ignores clicks until the next draw, since something else may cover the table.
@@ -246,17 +265,35 @@ impl Table {
                 .push((Rect { w: GUTTER, ..area }, HeaderTarget::Arrow(-1)));
         }
         if let hidden @ 1.. = columns.len().saturating_sub(cells.len() + self.skipped_columns) {
-            let counted = format!(" +{hidden}{}", marks.more_right);
+            let labels = [plural(hidden as u64, "more column"), format!("{hidden} more")];
+            let labels = labels.map(|label| format!(" {label} {}", marks.more_right));
             let at_right = |text: &str| indent(area, area.w.saturating_sub(to_u16(width(text))));
-            let text = if at_right(&counted).x > end {
-                &counted
-            } else {
-                marks.more_right
-            };
+            let label = labels.iter().find(|label| at_right(label).x > end);
+            let text = label.map_or(marks.more_right, String::as_str);
             canvas.styled(at_right(text), text, style);
             self.header_targets.push((at_right(text), HeaderTarget::Arrow(1)));
         }
         cells
+    }
+
+    /// Fills `lines` with the rows from `top` on and their headings. Scrolls on if those push the selection out of view.
+    fn arrange_lines<T: Clone>(&mut self, visible: &mut Vec<Cow<'_, Row<T>>>) {
+        let is_sorted = self.sort_column.is_some() || self.filter_sort.is_some();
+        let has_sections = !is_sorted && self.body.h >= MIN_HEIGHT_FOR_SECTIONS;
+        loop {
+            self.lines.clear();
+            for (offset, heading) in section_headings(visible.iter().map(|row| &**row)).enumerate() {
+                self.lines
+                    .extend(heading.filter(|_| has_sections).map(BodyLine::Heading));
+                self.lines.push(BodyLine::Row(self.top + offset));
+            }
+            let selected = self.lines.iter().position(|line| *line == BodyLine::Row(self.index));
+            if selected.is_none_or(|offset| offset < self.body.h.into()) {
+                return self.lines.truncate(self.body.h.into());
+            }
+            visible.remove(0);
+            self.top += 1;
+        }
     }
 
     /// Draws the header and the visible rows.
@@ -277,7 +314,8 @@ impl Table {
             .min(self.index)
             .max((self.index + 1).saturating_sub(height.max(1)));
 
-        let visible = Vec::from_iter((self.top..self.top + height).map_while(|index| rows.row(index)));
+        let mut visible = Vec::from_iter((self.top..self.top + height).map_while(|index| rows.row(index)));
+        self.arrange_lines(&mut visible);
         let shows_all = visible.len() == rows.row_count();
         if std::mem::replace(&mut self.has_shown_all, shows_all) || shows_all {
             // No text can scroll back into view, so one that is gone must not keep its width.
@@ -291,8 +329,15 @@ impl Table {
             canvas.theme,
             self.draw_header(canvas, Rect { h: header, ..area }, columns),
         );
-        for (offset, row) in visible.iter().enumerate() {
+        for (offset, body_line) in self.lines.iter().enumerate() {
             let line = row_at(self.body, offset);
+            let row = match *body_line {
+                BodyLine::Row(index) => &visible[index - self.top],
+                BodyLine::Heading(heading) => {
+                    canvas.section_heading(line, heading);
+                    continue;
+                }
+            };
             for &(index, Rect { x, w, .. }) in &cells {
                 let role = row.cells.get(index).and_then(|cell| cell.role).unwrap_or(row.role);
                 let text = row.cell_text(index);
@@ -303,7 +348,7 @@ impl Table {
             if row.is_marked {
                 canvas.text(indent(line, 1), theme.marks().marked, Role::ListMarked);
             }
-            if self.top + offset == self.index {
+            if *body_line == BodyLine::Row(self.index) {
                 canvas.select(line, focus);
             }
         }
@@ -340,6 +385,26 @@ mod tests {
         assert_eq!(table.fit_columns(&columns, &headings, 60), [(0, 11), (1, 4), (2, 38)]);
         table.sort_column = Some(1);
         assert_eq!(table.fit_columns(&columns, &headings, 29), [(0, 9), (1, 4), (2, 9)]);
+    }
+
+    #[test]
+    fn headings_take_lines_but_never_hide_the_selection() {
+        use BodyLine::{Heading, Row as At};
+        let lines = |index, sort_column| {
+            let row = || Row::new("", ());
+            let rows = [row(), row().section("a"), row().section("a"), row().section("b")];
+            let mut table = Table {
+                index,
+                sort_column,
+                body: Rect::new(0, 0, 20, 4),
+                ..Table::default()
+            };
+            table.arrange_lines(&mut Vec::from_iter(rows.iter().map(Cow::Borrowed)));
+            table.lines
+        };
+        assert_eq!(lines(0, None), [At(0), Heading("a"), At(1), At(2)]);
+        assert_eq!(lines(3, None), [Heading("a"), At(2), Heading("b"), At(3)]);
+        assert_eq!(lines(3, Some(0)), [At(0), At(1), At(2), At(3)]);
     }
 
     #[test]

@@ -230,6 +230,7 @@ fn headings_stay_apart_and_dropped_columns_are_marked() {
         assert!(
             header
                 .split("  ")
+                .filter(|heading| !heading.trim_start().starts_with(char::is_numeric))
                 .all(|heading| !heading.trim_matches([' ', '›']).contains(' ')),
             "{header}"
         );

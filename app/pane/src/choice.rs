@@ -44,6 +44,8 @@ pub struct Target {
     pub effect: &'static str,
     /// The effect of Enter.
     pub launch: Launch,
+    /// Labelled values that tell it from others, such as its process.
+    pub facts: Vec<(&'static str, String)>,
 }
 
 impl Target {
@@ -54,6 +56,7 @@ impl Target {
             location: location.to_owned(),
             effect,
             launch,
+            facts: Vec::new(),
         }
     }
 }
@@ -76,6 +79,8 @@ pub struct Choice {
     pub forms: &'static [(&'static str, &'static str)],
     /// Returns the row for the layout's own settings and working directory, if it says more than "as configured".
     pub configured: fn(&PaneSpec, &Path) -> Option<Target>,
+    /// Returns the views and keys of the pane that a row opens, each with its use. A label has at most 12 columns.
+    pub contents: fn(&Target) -> &'static [(&'static str, &'static str)],
 }
 
 impl Choice {
@@ -87,6 +92,7 @@ impl Choice {
         sample: "start the sample",
         forms: &[],
         configured: |_, _| None,
+        contents: |_| &[],
     };
 }
 

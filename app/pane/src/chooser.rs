@@ -2,14 +2,37 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::mpsc};
 
-use qd_kit::{Context, Form, View};
+use qd_kit::{Context, Form, Line, View, line};
 use qd_mux::{Action, Arrange, FocusPolicy, OpenRequest, PanePosition, PaneSpec};
+use qd_os::text::escape_line;
+use qd_ui::Role;
 
 use crate::{
     PaneEvent, PaneKind,
     choice::{Launch, RUNNING, SAMPLE, Target},
     option,
 };
+
+/// The location in the row of a sample.
+const BUILT_IN: &str = "built in";
+/// The width of the labels that explain a row, with their gap.
+const LABEL_WIDTH: usize = 15;
+
+/// Returns a label and its text, which wraps to this width.
+fn labelled(label: &str, role: Role, text: &str, width: u16) -> Vec<Line> {
+    let text = escape_line(text);
+    let rows = qd_ui::wrap(&text, usize::from(width).saturating_sub(LABEL_WIDTH).max(1));
+    let labels = std::iter::once(label).chain(std::iter::repeat(""));
+    labels
+        .zip(rows)
+        .map(|(label, row)| {
+            vec![
+                (format!("{label:<LABEL_WIDTH$}"), role),
+                (text[row].to_owned(), Role::Text),
+            ]
+        })
+        .collect()
+}
 
 /// Returns the event that opens a pane over the one that emits it. That one returns when the new pane closes.
 pub fn cover(spec: PaneSpec) -> PaneEvent {
@@ -66,7 +89,7 @@ impl Chooser {
     pub fn configured(&self) -> Target {
         let choice = self.kind.choice;
         let target = (self.is_sample())
-            .then(|| Target::new("sample", "built in", choice.sample, Launch::Configured))
+            .then(|| Target::new("sample", BUILT_IN, choice.sample, Launch::Configured))
             .or_else(|| (choice.configured)(&self.spec, &self.cwd));
         match (target, &self.sender) {
             (Some(target), Some(_)) => target,
@@ -82,6 +105,47 @@ impl Chooser {
     pub fn forms(&self) -> Vec<Target> {
         let form = |&(name, form)| Target::new(name, "", "enter its settings", Launch::Form(form, BTreeMap::new()));
         self.kind.choice.forms.iter().map(form).collect()
+    }
+
+    /// Returns the heading above a row of [`Chooser::forms`] or [`Chooser::configured`].
+    pub fn section(&self, target: &Target) -> &'static str {
+        match target.launch {
+            Launch::Configured if self.is_sample() => "Sample",
+            Launch::Configured if self.sender.is_none() => "Already open",
+            Launch::Configured => "From the layout",
+            _ => "Something else",
+        }
+    }
+
+    /// Returns lines of this width that explain a row: the effect of Enter, its facts, and what opens then.
+    pub fn explain(&self, target: &Target, width: u16) -> Vec<Line> {
+        let template = match &target.launch {
+            Launch::Form(name, _) => self.kind.templates.iter().find(|template| template.name == *name),
+            _ => None,
+        };
+        let effect = match (template, target.location.as_str()) {
+            (Some(template), "") => template.description.to_owned(),
+            (_, "" | RUNNING | BUILT_IN) => target.effect.to_owned(),
+            (_, location) => format!("{} ({} at {location})", target.effect, target.name),
+        };
+        let mut lines = labelled("Enter", Role::HintKey, &effect, width);
+        for (label, value) in &target.facts {
+            lines.extend(labelled(label, Role::TextDim, value, width));
+        }
+        let fields = template.iter().flat_map(|template| template.fields);
+        let fields = Vec::from_iter(fields.map(|field| (field.name, field.help)));
+        let contents = (self.kind.choice.contents)(target);
+        for (heading, entries) in [("IT ASKS FOR", &fields[..]), ("IT SHOWS", contents)] {
+            if !entries.is_empty() {
+                lines.extend([Line::new(), line(heading, Role::TextInfo)]);
+            }
+            lines.extend(
+                entries
+                    .iter()
+                    .flat_map(|(label, text)| labelled(label, Role::TextDim, text, width)),
+            );
+        }
+        lines
     }
 
     /// Carries out a row's effect. A form is opened with the action `submit`, for [`Chooser::submit_form`].

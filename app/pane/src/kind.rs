@@ -226,6 +226,8 @@ pub struct OpenContext<'a> {
     pub replay: Option<&'a Recording>,
     /// Present if the pane is the [`Choice::list`] of another.
     pub chooser: Option<Chooser>,
+    /// The working directory of the latest shell, when a lazy pane was last shown. It may be on a hung mount.
+    pub shell_dir: Option<PathBuf>,
 }
 
 impl OpenContext<'_> {

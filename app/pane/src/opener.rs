@@ -18,6 +18,7 @@ use crate::{
 #[non_exhaustive]
 pub struct PaneOpener {
     pub(crate) chooser: Option<Chooser>,
+    pub(crate) shell_dir: Option<std::path::PathBuf>,
     pub(crate) function: OpenFunction,
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) supervisor: Supervisor,
@@ -53,6 +54,7 @@ impl PaneOpener {
     fn context(&self) -> OpenContext<'_> {
         OpenContext {
             chooser: self.chooser.clone(),
+            shell_dir: self.shell_dir.clone(),
             runtime: &self.runtime,
             supervisor: &self.supervisor,
             session: &self.session,

@@ -142,6 +142,17 @@ pub trait Pane {
         None
     }
 
+    /// Returns the number of rows that it left out at its last draw, and that no key scrolls to. A layout may give it
+    /// the space of a blank shell for them.
+    fn hidden_row_count(&self) -> usize {
+        0
+    }
+
+    /// Returns the options that the user has changed in the pane. The session stores them after a [`PaneEvent::Title`].
+    fn changed_options(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
     /// Returns whether the root view would show more in this pane.
     fn is_restricted(&self) -> bool {
         false

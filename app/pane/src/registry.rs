@@ -67,6 +67,7 @@ pub struct PaneRegistry {
     test_kinds: TestKinds,
     wake: Wake,
     context: PaneContext,
+    shell_dir: Option<PathBuf>,
     time: TimeCursor,
     engines: OnceLock<Engines>,
     bus: Arc<Bus>,
@@ -97,6 +98,7 @@ impl PaneRegistry {
             test_kinds,
             wake,
             context,
+            shell_dir: None,
             time,
             engines: OnceLock::new(),
             bus,
@@ -113,6 +115,11 @@ impl PaneRegistry {
     /// Sets the directory for the data of engines that are started from now on.
     pub fn set_state_dir(&mut self, dir: PathBuf) {
         self.context.state = Some(dir);
+    }
+
+    /// Sets [`crate::OpenContext::shell_dir`] for panes that are opened from now on.
+    pub fn set_shell_dir(&mut self, dir: Option<PathBuf>) {
+        self.shell_dir = dir;
     }
 
     /// Sets how logs are read by panes that are opened from now on.
@@ -267,6 +274,7 @@ impl PaneRegistry {
         let engines = self.engines()?;
         Ok(PaneOpener {
             chooser: None,
+            shell_dir: self.shell_dir.clone(),
             function: kind.open,
             runtime: engines.runtime.handle().clone(),
             supervisor: engines.supervisor.clone(),

@@ -94,6 +94,14 @@ pub trait SessionHooks: View {
         None
     }
 
+    fn hidden_row_count(&self, cx: &Context<Self>) -> usize {
+        0
+    }
+
+    fn changed_options(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
     fn is_restricted(&self) -> bool {
         false
     }
@@ -267,6 +275,14 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn incidents(&self) -> Option<Arc<[Incident]>> {
         self.view.incidents()
+    }
+
+    fn hidden_row_count(&self) -> usize {
+        self.view.hidden_row_count(&self.cx)
+    }
+
+    fn changed_options(&self) -> Vec<(String, String)> {
+        self.view.changed_options()
     }
 
     fn is_restricted(&self) -> bool {

@@ -120,9 +120,21 @@ fn listeners(NamedServer { name, server: service }: &NamedServer) -> Vec<Target>
 }
 
 fn stores(sample: &Sample) -> Vec<Target> {
-    let target =
-        |NamedServer { name, server }: &NamedServer| cluster(name, server).or_else(|| redis(name, server, sample));
+    let target = |NamedServer { name, server }: &NamedServer| {
+        let mut target = cluster(name, server).or_else(|| redis(name, server, sample))?;
+        let process = server.process.and_then(|id| sample.process(id));
+        target
+            .facts
+            .extend(process.map(|process| ("process", process_text(process))));
+        Some(target)
+    };
     servers(sample).iter().filter_map(target).collect()
+}
+
+fn process_text(process: &Process) -> String {
+    let user = process.info.user.as_ref().map(|user| format!(" of {user}"));
+    let memory = qd_core::Bytes(process.rss);
+    format!("pid {}{}, {memory} in memory", process.id.pid, user.unwrap_or_default())
 }
 
 /// Returns the row for a Redis, Valkey or Sentinel, also behind the standard port of a container.

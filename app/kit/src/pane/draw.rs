@@ -17,6 +17,7 @@ use crate::{
     canvas::{indent, row_at, split, to_u16},
     context::Modal,
     format,
+    row::section_headings,
 };
 
 /// From this width, details are drawn beside a table instead of below it.
@@ -214,7 +215,9 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn table_height(&self, tab: usize) -> u16 {
-        let rows = to_u16(rows_of(&self.view, tab, &self.cx.tabs[tab].rows).row_count());
+        let stored = &self.cx.tabs[tab].rows;
+        let headings = section_headings(stored).flatten().count();
+        let rows = to_u16(rows_of(&self.view, tab, stored).row_count() + headings);
         if self.view.tabs()[tab].is_table_first {
             rows.saturating_add(u16::from(rows > 0))
         } else {

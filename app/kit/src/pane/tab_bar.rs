@@ -8,9 +8,9 @@ use qd_ui::{Role, width};
 use super::ResourcePane;
 use crate::{Canvas, View, canvas::bold};
 
-/// The width of `‹` and of ` +3›`.
+/// The width of `‹` and of ` 3 more ›`.
 const LEFT_MARK_WIDTH: usize = 1;
-const RIGHT_MARK_WIDTH: usize = 4;
+const RIGHT_MARK_WIDTH: usize = 9;
 
 /// Returns the earliest run of tabs that fits and holds the current one, with its successor if possible.
 fn visible_range(widths: &[usize], current: usize, available: usize) -> Range<usize> {
@@ -54,7 +54,7 @@ impl<V: View> ResourcePane<V> {
                 (theme.marks().more_left.to_owned(), style(Role::TextInfo))
             } else if position == visible.end {
                 (
-                    format!(" +{}{}", tabs.len() - position, theme.marks().more_right),
+                    format!(" {} more {}", tabs.len() - position, theme.marks().more_right),
                     style(Role::TextInfo),
                 )
             } else {
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_strip_scrolls_to_show_the_current_tab_and_the_next() {
-        let ranges = [0, 1, 2, 3, 4].map(|current| visible_range(&[10; 5], current, 35));
+        let ranges = [0, 1, 2, 3, 4].map(|current| visible_range(&[10; 5], current, 40));
         assert_eq!(ranges, [0..3, 0..3, 1..4, 2..5, 2..5]);
         assert_eq!(visible_range(&[10; 5], 4, 50), 0..5);
         assert_eq!(visible_range(&[10; 5], 2, 0), 2..3);

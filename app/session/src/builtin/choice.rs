@@ -13,7 +13,7 @@ use qd_mux::PaneSpec;
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
     Fronts, Pane, PaneKind, SessionHooks,
-    choice::{Chooser, Launch, Target, TargetFinder},
+    choice::{Chooser, Target, TargetFinder},
 };
 use qd_tty::Size;
 use qd_ui::Role;
@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     Column::new("location", 24, FieldType::Text, "the address, image or directory").keep_end(),
     Column::new("action", 32, FieldType::Text, "what Enter does").up_to(36),
 ];
-const TABS: &[Tab] = &[Tab::table("Targets", COLUMNS)];
+const TABS: &[Tab] = &[Tab::table("Targets", COLUMNS).table_first()];
 /// The longest time for which the first scan keeps the rows back, so that none slips under the selection.
 const FIRST_SCAN_WAIT: Duration = Duration::from_secs(3);
 
@@ -73,6 +73,7 @@ pub(crate) fn plain_list(
         discovery: Discovery::Due,
         has_root_view: qd_root::is_active(),
         found: Vec::new(),
+        is_enter_pending: false,
         wake: Arc::clone(&wake),
     };
     let mut pane = ResourcePane::new(view, time, wake);
@@ -102,7 +103,30 @@ struct ChoiceView {
     has_root_view: bool,
     hidden_until: Option<Instant>,
     found: Vec<Target>,
+    /// Whether Enter came during the first scan. It then opens the only target, and nothing if there are none or more.
+    is_enter_pending: bool,
     wake: Wake,
+}
+
+impl ChoiceView {
+    /// Returns the row that needs no choice: the only one that was found, in a list whose own settings are a sample.
+    fn only_target(&self) -> Option<&Target> {
+        self.found
+            .first()
+            .filter(|_| self.found.len() == 1 && self.chooser.is_sample())
+    }
+
+    /// Shows the rows that the first scan has kept back.
+    fn reveal_rows(&mut self, cx: &mut Context) {
+        self.hidden_until = None;
+        cx.select(row_key(self.found.first().unwrap_or(&self.chooser.configured())));
+        if let Some(target) = self.only_target().filter(|_| self.is_enter_pending) {
+            if let Err(error) = self.chooser.launch(target.launch.clone(), Action::Submit, cx) {
+                cx.error(error);
+            }
+            (self.wake)();
+        }
+    }
 }
 
 /// Returns the key that the selection follows.
@@ -111,13 +135,16 @@ fn row_key(target: &Target) -> String {
 }
 
 impl View for ChoiceView {
-    type Item = Launch;
+    type Item = Target;
     type Action = Action;
     const KIND: &'static str = "choice";
 
     fn title(&self, _: &Context) -> String {
         let kind = self.chooser.kind();
-        format!("{} \u{25b8} choose {}", kind.name, kind.choice.subject)
+        match self.only_target() {
+            Some(target) => format!("{} \u{25b8} found {}", kind.name, target.name),
+            None => format!("{} \u{25b8} choose {}", kind.name, kind.choice.subject),
+        }
     }
 
     fn tabs(&self) -> &[Tab] {
@@ -125,17 +152,24 @@ impl View for ChoiceView {
     }
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let choose = ActionSpec::new("Enter", "use the selected row", Action::Choose).hint("choose");
+        let choose = ActionSpec::new("Enter", "use the selected row", Action::Choose).hint("open");
         vec![
-            choose.require(cx.selected().is_some(), "no row is selected"),
+            choose.require(
+                cx.selected().is_some() || self.hidden_until.is_some(),
+                "no row is selected",
+            ),
             ActionSpec::new("r", "scan this machine again", Action::Rescan).hint("rescan"),
         ]
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
+            Action::Choose if self.hidden_until.is_some() => {
+                self.is_enter_pending = true;
+                Ok(())
+            }
             Action::Choose => {
-                let launch = cx.selected().cloned().ok_or("no row is selected")?;
+                let launch = cx.selected().ok_or("no row is selected")?.launch.clone();
                 self.chooser.launch(launch, Action::Submit, cx)
             }
             Action::Rescan => self.restart(cx),
@@ -168,7 +202,9 @@ impl View for ChoiceView {
                 };
             }
             Discovery::Running(call) => {
-                if let Some(found) = call.try_take() {
+                if let Some(mut found) = call.try_take() {
+                    let mut locations = HashSet::from([self.chooser.configured().location]);
+                    found.retain(|target| locations.insert(target.location.clone()));
                     (self.found, self.discovery) = (found, Discovery::Finished);
                 }
             }
@@ -177,8 +213,7 @@ impl View for ChoiceView {
         if let Some(deadline) = self.hidden_until {
             let rest = deadline.saturating_duration_since(Instant::now());
             if rest.is_zero() || matches!(self.discovery, Discovery::Finished) {
-                self.hidden_until = None;
-                cx.select(row_key(self.found.first().unwrap_or(&self.chooser.configured())));
+                self.reveal_rows(cx);
             } else {
                 cx.redraw_in(rest);
             }
@@ -189,47 +224,48 @@ impl View for ChoiceView {
         String::new()
     }
 
-    fn rows(&self, _: usize) -> Vec<Row<Launch>> {
+    fn rows(&self, _: usize) -> Vec<Row<Target>> {
         if self.hidden_until.is_some() {
             return Vec::new();
         }
-        let row = |target: Target, role| {
-            Row::new(row_key(&target), target.launch)
+        let row = |target: &Target, section, role| {
+            Row::new(row_key(target), target.clone())
+                .section(section)
                 .text(escape_line(&target.name))
                 .accent(role)
                 .text(escape_line(&target.location))
                 .text(target.effect)
                 .accent(Role::TextDim)
         };
-        let configured = self.chooser.configured();
-        let mut locations = HashSet::from([configured.location.clone()]);
-        let found = self.found.iter().filter(|it| locations.insert(it.location.clone()));
-        let mut rows = Vec::from_iter(found.map(|target| row(target.clone(), Role::TextInfo)));
-        rows.extend(self.chooser.forms().into_iter().map(|form| row(form, Role::Text)));
-        if self.chooser.is_sample() {
-            rows.push(row(configured, Role::TextWarn));
-        } else {
-            rows.insert(0, row(configured, Role::TextInfo));
-        }
+        let own_row = |target: &Target, role| row(target, self.chooser.section(target), role);
+        let found = self.found.iter();
+        let mut rows = Vec::from_iter(found.map(|target| row(target, "Found on this machine", Role::TextInfo)));
+        rows.extend(self.chooser.forms().iter().map(|form| own_row(form, Role::Text)));
+        let position = if self.chooser.is_sample() { rows.len() } else { 0 };
+        rows.insert(position, own_row(&self.chooser.configured(), Role::Text));
         rows
     }
 
-    fn overview(&self, _: Size, _: &Context) -> Vec<Line> {
-        let notes = self
-            .chooser
-            .kind()
-            .choice
-            .notes
-            .iter()
-            .map(|note| line(*note, Role::TextDim));
+    fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
+        let Some(target) = cx.selected() else {
+            return Vec::new();
+        };
+        let mut lines = vec![Line::new()];
+        lines.extend(self.chooser.explain(target, size.cols));
+        lines.push(Line::new());
+        let notes = self.chooser.kind().choice.notes;
+        lines.extend(notes.iter().map(|note| line(*note, Role::TextDim)));
+        lines
+    }
+
+    fn summary(&self, _: &Context) -> Option<Line> {
         let text = match self.discovery {
             Discovery::Due | Discovery::Running(_) => "Scanning this machine\u{2026}",
             Discovery::Finished if self.finders.is_empty() => "",
             Discovery::Finished if self.found.is_empty() => self.chooser.kind().choice.none_found,
-            Discovery::Finished => "Nothing on this machine is opened until you choose it.",
+            Discovery::Finished => "Nothing on this machine is contacted until you open it.",
         };
-        let status = (!text.is_empty()).then(|| line(text, Role::TextDim));
-        std::iter::once(Line::new()).chain(status).chain(notes).collect()
+        Some(line(text, Role::TextDim))
     }
 
     fn submit_form(&mut self, _: &Action, form: &Form, cx: &mut Context) -> Result<(), String> {

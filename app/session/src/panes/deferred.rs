@@ -127,7 +127,10 @@ impl Panes {
     /// Returns the next step for a lazy pane that a user sees. If it has a choice, it now shows that.
     pub(crate) fn show_lazy(&mut self, id: PaneId, settings: &Settings) -> Option<Startup> {
         let is_waiting = |slot: &&Slot| matches!(slot.deferred, Some(Deferred::Lazy));
-        let slot = self.get(id).filter(is_waiting)?;
+        self.get(id).filter(is_waiting)?;
+        let shell_dir = self.last_shell.and_then(|shell| self.cwd(shell));
+        self.registry.set_shell_dir(shell_dir.clone());
+        let slot = self.get(id)?;
         let running = slot.spec.args.get(LIST_FOR).filter(|_| self.is_returned_list(id));
         let running = running.and_then(|pane| self.get(PaneId(pane.parse().ok()?)));
         let slot = running.unwrap_or(slot);
@@ -137,7 +140,6 @@ impl Panes {
         };
         let cwd = settings.expand_paths(&slot.spec).cwd.map(PathBuf::from);
         let cwd = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or("/".into());
-        let shell_dir = self.last_shell.and_then(|shell| self.cwd(shell));
         let (time, wake) = (self.registry.time().clone(), self.reactor.waker());
         let (chooser, chosen) = match running {
             Some(_) => (Chooser::for_running(kind, slot.spec.clone(), cwd), mpsc::channel().1),
@@ -208,6 +210,19 @@ impl Panes {
                 spec.args.remove(CHOOSE);
                 model.describe(*id, spec);
             }
+        }
+    }
+
+    /// Stores the options that a user has changed in a pane, so that a dump, a saved session or an upgrade keeps them.
+    pub(crate) fn keep_changed_options(&mut self, id: PaneId, model: &mut Model) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let mut changed = slot.pane().changed_options();
+        changed.retain(|(name, value)| slot.spec.args.get(name) != Some(value));
+        if let Some(info) = model.pane(id).filter(|_| !changed.is_empty()) {
+            let mut spec = info.spec.clone();
+            slot.spec.args.extend(changed.clone());
+            spec.args.extend(changed);
+            model.describe(id, spec);
         }
     }
 

@@ -529,6 +529,7 @@ impl Session {
         match event {
             PaneEvent::Title(title) => {
                 self.model.set_title(id, self.panes.label_sample(id, title));
+                self.panes.keep_changed_options(id, &mut self.model);
                 self.emit_pane("pane-title", id, json!({}));
                 self.chrome.touch();
             }

@@ -1,5 +1,6 @@
-//! Changes layouts without an action. It gives space to the pane that has the focus or a problem, in a tab whose
-//! breakpoints have variants for that, and carries out the effects of [`crate::companions`].
+//! Changes layouts without an action. In a tab whose breakpoints have variants for that, it gives space to the pane
+//! that has the focus, a problem, or rows that a blank shell hides. It also carries out the effects of
+//! [`crate::companions`].
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,44 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const TYPING_PAUSE: Duration = Duration::from_secs(15);
 /// For how long a pane keeps its space after its last problem, which may return.
 const PROBLEM_HOLD: Duration = Duration::from_secs(60);
+/// The blank lines from which a shell lends space. With fewer, the rest would be too small to work in.
+const MIN_BLANK_ROWS: u16 = 15;
+
+/// The height of a shell, and its lines down to the cursor.
+#[derive(Clone, Copy)]
+struct ShellUsage {
+    rows: u16,
+    used: u16,
+}
+
+/// Space that a blank shell has lent to a pane with hidden rows.
+#[derive(Default)]
+struct LoanState {
+    borrower: Option<PaneId>,
+    /// The lines with which the shell last filled the rest. It lends again only with fewer, so the layout cannot flap.
+    outgrown_at: Option<u16>,
+    /// When the user last moved the focus within the tab, which announces that the shell is about to be used.
+    last_move: Option<Instant>,
+}
+
+impl LoanState {
+    /// Takes the focused shell and a pane with hidden rows. Returns the pane that is to have the shell's space.
+    ///
+    /// A loan lasts until the shell is full, since the borrower no longer hides rows once it has the space.
+    fn track(&mut self, shell: ShellUsage, cramped: Option<PaneId>, now: Instant) -> Option<PaneId> {
+        if self.borrower.is_some() {
+            if shell.used < shell.rows {
+                return self.borrower;
+            }
+            self.outgrown_at = Some(shell.used);
+            return None;
+        }
+        let is_blank = shell.rows.saturating_sub(shell.used) >= MIN_BLANK_ROWS && shell.used <= shell.rows / 3;
+        let would_fit = self.outgrown_at.is_none_or(|lines| shell.used < lines);
+        let is_left_alone = self.last_move.is_none_or(|at| now >= at + TYPING_PAUSE);
+        cramped.filter(|_| is_blank && would_fit && is_left_alone)
+    }
+}
 
 /// The problems of one pane, with hysteresis.
 struct ProblemState {
@@ -29,6 +68,7 @@ struct ProblemState {
 pub(super) struct SpaceState {
     last_check: Option<(Instant, PaneId)>,
     problems: Option<ProblemState>,
+    loan: LoanState,
     /// The tab that was arranged last, and the pane that got its space.
     applied: Option<(TabId, Option<PaneId>)>,
 }
@@ -71,6 +111,15 @@ fn is_busy(slot: &mut Slot, is_requested: bool, now: Instant) -> bool {
     // `top` and `less -X` fill the main screen.
     let is_full_screen = modes.alt_screen || has_job && (modes.app_cursor || hides_cursor);
     is_full_screen || !is_requested && (is_in_use || has_job)
+}
+
+fn shell_usage(slot: &mut Slot) -> Option<ShellUsage> {
+    let vt = slot.terminal()?.engine().vt();
+    let (_, cursor_row) = vt.cursor_cell();
+    Some(ShellUsage {
+        rows: vt.size().rows,
+        used: cursor_row + 1,
+    })
 }
 
 impl Session {
@@ -132,14 +181,29 @@ impl Session {
             return;
         }
         let panes = tab.panes();
+        if has_moved && last.is_some_and(|(_, pane)| panes.contains(&pane)) {
+            let loan = &mut self.space.loan;
+            loan.borrower.take_if(|pane| panes.contains(pane));
+            loan.last_move = Some(now);
+        }
+        let shell = self.panes.get_mut(focused).and_then(shell_usage);
         let native = |pane: PaneId| self.panes.get(pane).filter(|slot| slot.is_native());
         let mut counts = panes
             .iter()
             .filter_map(|pane| Some((*pane, native(*pane)?.pane().problem_count())));
         let unvisited = self.space.track(counts.find(|(_, count)| *count > 0), focused, now);
-        let wanted = native(focused)
+        let urgent = native(focused)
             .map(|_| focused)
             .or(unvisited.filter(|pane| panes.contains(pane)));
+        let hides_rows = |pane: &PaneId| native(*pane).is_some_and(|slot| slot.pane().hidden_row_count() > 0);
+        let cramped = panes.iter().copied().find(hides_rows);
+        let loan = &mut self.space.loan;
+        loan.borrower.take_if(|pane| native(*pane).is_none());
+        let may_lend = urgent.is_none() && loan.borrower.is_none_or(|pane| panes.contains(&pane));
+        let borrower = shell
+            .filter(|_| may_lend)
+            .and_then(|shell| loan.track(shell, cramped, now));
+        let wanted = urgent.or(borrower);
         if !has_moved && self.space.applied == Some((id, wanted)) {
             return;
         }
@@ -157,12 +221,35 @@ impl Session {
             self.relayout(|tab| tab == id);
         }
         self.space.applied = Some((id, wanted));
+        if may_lend {
+            self.space.loan.borrower = borrower;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_blank_shell_lends_space_until_it_is_full() {
+        let (mut loan, now, host) = (LoanState::default(), Instant::now(), PaneId(2));
+        // The shell's height and its used lines, whether the host hides rows, and whether it gets the space.
+        let steps = [
+            (20, 1, false, false),
+            (9, 1, true, false),
+            (20, 12, true, false),
+            (40, 1, true, true),
+            (9, 8, false, true),
+            (9, 9, false, false),
+            (40, 9, true, false),
+            (40, 1, true, true),
+        ];
+        for (step, (rows, used, hides_rows, has_space)) in steps.into_iter().enumerate() {
+            loan.borrower = loan.track(ShellUsage { rows, used }, hides_rows.then_some(host), now);
+            assert_eq!(loan.borrower, has_space.then_some(host), "at step {step}");
+        }
+    }
 
     #[test]
     fn a_flapping_problem_keeps_its_space_until_it_is_visited_or_stays_away() {

@@ -214,7 +214,7 @@ fn a_finding_has_its_culprit_and_start() {
     assert_eq!(json["evidence"], json!(["It is busy."]));
     assert_eq!(
         [row.named_text("culprit"), row.named_text("for")],
-        ["worker (3)", "10s+"]
+        ["worker (3)", "\u{2265}10s"]
     );
     let count = |text| Table::new(TableKind::Findings, &state(), &filtered(TableKind::Findings, text)).len();
     let counts = ["severity:>=warn", "severity:error", "since:5s", "since:15s pid:3"].map(count);

@@ -31,19 +31,16 @@ pub struct ReportTable<'a> {
     now: &'a TimeContext,
 }
 
-/// Formats entries per second in the first unit of time that has at least one.
+/// Formats entries per second. A low rate keeps two significant digits.
 fn format_rate(rate: f64) -> String {
-    let units = [("s", 1.0), ("min", 60.0), ("h", 3600.0)];
-    let (unit, seconds) = units
-        .into_iter()
-        .find(|(_, seconds)| rate * seconds >= 1.0)
-        .unwrap_or(("day", 86400.0));
-    match rate * seconds {
-        0.0 => "0".to_owned(),
-        ..0.1 => format!("<0.1/{unit}"),
-        count @ ..100.0 => format!("{count:.1}/{unit}"),
-        count => format!("{count:.0}/{unit}"),
-    }
+    let decimals = match rate {
+        0.0 => return "0".to_owned(),
+        ..0.0001 => return "<0.0001/s".to_owned(),
+        ..1.0 => 1 + (-rate.log10()).ceil() as usize,
+        ..100.0 => 1,
+        _ => 0,
+    };
+    format!("{rate:.decimals$}/s")
 }
 
 /// Formats a share without rounding it to none or all.

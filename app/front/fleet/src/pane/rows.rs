@@ -115,7 +115,7 @@ pub(super) fn verdict(overview: &Overview, row: &HostRow) -> (String, Role) {
         .filter(|name| !finding.summary.contains(*name));
     let culprit = culprit.map_or_else(String::new, |name| format!(": {name}"));
     let others = if row.others > 0 {
-        format!(" +{}", row.others)
+        format!(" ({} more)", row.others)
     } else {
         String::new()
     };

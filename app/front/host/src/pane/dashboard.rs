@@ -18,7 +18,7 @@ use super::{
     problems::{Entry, ProblemList, evidence_lines},
     rows::accent,
     selected_item,
-    services::service_lines,
+    services::{service_count, service_lines},
     vitals::Vitals,
 };
 
@@ -32,6 +32,8 @@ const MIN_CHART_HEIGHT: u16 = 4;
 const MAX_CHART_HEIGHT: u16 = 8;
 /// The rows that the lists keep when there are charts.
 const MIN_LISTS_HEIGHT: u16 = 5;
+/// Up to this height, the services get their rows before the charts do.
+const MAX_RESERVED_SERVICES_HEIGHT: u16 = 10;
 /// The rows that a list needs, with its heading.
 const MIN_LIST_HEIGHT: u16 = 3;
 /// Longer lines of text are hard to follow.
@@ -58,6 +60,8 @@ struct Dashboard {
     blocks: Vec<Block>,
     /// The area of each listed finding, with its index.
     findings: Vec<(Rect, usize)>,
+    /// The number of services for which there was no room.
+    hidden_services: usize,
     table: Rect,
     detail: Rect,
 }
@@ -70,6 +74,11 @@ type DashboardKey = (u64, [usize; 2], [bool; 3], Rect);
 pub(super) struct DashboardCache(RefCell<Option<(DashboardKey, Dashboard)>>);
 
 impl DashboardCache {
+    pub(super) fn hidden_services(&self) -> usize {
+        let cache = self.0.borrow();
+        cache.as_ref().map_or(0, |(_, dashboard)| dashboard.hidden_services)
+    }
+
     /// Returns the index of the finding that was drawn at a position.
     pub(super) fn finding_at(&self, x: u16, y: u16) -> Option<usize> {
         let cache = self.0.borrow();
@@ -160,13 +169,13 @@ impl Dashboard {
             ..area
         };
         let mut right = indent(area, left.w.saturating_add(1));
+        self.hidden_services = service_count(services);
         if !services.is_empty() && left.h > 1 {
-            let rows = if is_split || left.h < 2 * MIN_LISTS_HEIGHT {
-                left.h
-            } else {
-                left.h / 2
-            };
+            // The evidence keeps half of the rows. The processes get only what the services leave.
+            let shares_rows = !is_split && finding.is_some() && left.h >= 2 * MIN_LISTS_HEIGHT;
+            let rows = if shares_rows { left.h / 2 } else { left.h };
             let (heading, lines) = service_lines(services, state, text_width(left), usize::from(rows - 1));
+            self.hidden_services -= lines.len();
             self.add(&mut left, Some(heading), lines);
             take_rows(&mut left, 1);
         }
@@ -281,16 +290,18 @@ impl HostView {
         notes.extend(self.gap_lines(columns));
         let used = height(entries.iter().map(|entry| entry.lines.len()).sum::<usize>() + notes.len());
         let spare = below.saturating_sub(used);
+        let services_height = height(service_count(services) + 1);
+        let lists_height = services_height.clamp(MIN_LISTS_HEIGHT, MAX_RESERVED_SERVICES_HEIGHT);
         let charts = chart_height(
             area,
             spare
-                .saturating_sub(MIN_LISTS_HEIGHT)
+                .saturating_sub(lists_height)
                 .min((spare / 3 + 2).max(MIN_CHART_HEIGHT)),
         );
         // Blank rows separate the parts while the lists can spare them.
         let needed = charts.map_or(
-            height(services.len() + 1).clamp(MIN_LIST_HEIGHT, MIN_LISTS_HEIGHT),
-            |rows| rows + MIN_LISTS_HEIGHT - 1,
+            services_height.clamp(MIN_LIST_HEIGHT, MAX_RESERVED_SERVICES_HEIGHT),
+            |rows| rows + services_height.clamp(MIN_LISTS_HEIGHT - 1, MAX_RESERVED_SERVICES_HEIGHT),
         );
         let blanks = spare.saturating_sub(needed);
 

@@ -64,6 +64,16 @@ impl SessionHooks for HostView {
         self.source.incidents()
     }
 
+    fn hidden_row_count(&self, cx: &Context) -> usize {
+        // A filter shows that the user is after particular findings.
+        let is_overview = cx.tab() == FINDINGS && self.lists[FINDINGS].filter_text.is_empty();
+        if is_overview {
+            self.dashboard.hidden_services()
+        } else {
+            0
+        }
+    }
+
     fn is_restricted(&self) -> bool {
         self.source.engine().is_some()
     }

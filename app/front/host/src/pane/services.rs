@@ -20,7 +20,7 @@ use super::{
 const COLUMNS: [GridColumn<'_>; 8] = [
     GridColumn::text("service", 12, 24),
     GridColumn::text("state", 10, 22),
-    GridColumn::number("req/min", 7),
+    GridColumn::number("req/s", 5),
     GridColumn::number("errors", 6),
     GridColumn::number("cpu", 5),
     GridColumn::number("memory", 7),
@@ -74,13 +74,18 @@ fn cells(table: &Table, row: &Row<'_>, service: &Service, state: &HostState) -> 
     vec![
         cell("service"),
         cell("state"),
-        cell("req"),
+        cell("rate"),
         cell("errors"),
         known(cpu.map(|cpu| percent_text(Some(cpu)))),
         known(memory.map(|size| Bytes(size).to_string())),
         (row.named_text("source"), Role::TextDim),
         (if ports.is_empty() { "-".to_owned() } else { ports }, Role::TextDim),
     ]
+}
+
+/// Returns the number of services. The table has a row for each of their listening processes.
+pub(super) fn service_count(table: &Table) -> usize {
+    BTreeSet::from_iter(table.rows().filter_map(|row| Some(&row.service()?.entity))).len()
 }
 
 /// Returns the heading and the first rows: the causes of problems, their victims, and then the services with work.
@@ -103,7 +108,7 @@ pub(super) fn service_lines(table: &Table, state: &HostState, columns: u16, rows
     });
     let shown = services.iter().take(rows);
     let mut cells = Vec::from_iter(shown.map(|(row, service)| cells(table, row, service, state)));
-    let title = format!("service {rows}/{}", services.len());
+    let title = format!("{rows} of {} services", services.len());
     let mut layout = COLUMNS.to_vec();
     if services.len() > rows {
         layout[0].name = &title;

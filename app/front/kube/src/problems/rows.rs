@@ -79,7 +79,7 @@ pub(crate) fn rows(all: &Findings, table_width: u16) -> Vec<Row<usize>> {
         let (lasted, pods) = (all.time.since(finding.since), finding.pods.len() as u64);
         let age = match (finding.began_earlier, lasted.is_zero()) {
             (true, true) => "-".to_owned(),
-            (true, false) => format_age(lasted) + "+",
+            (true, false) => format!("\u{2265}{}", format_age(lasted)),
             (false, _) => format_age(lasted),
         };
         let mut row = Row::new(&finding.key, index)

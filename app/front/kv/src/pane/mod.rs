@@ -4,6 +4,7 @@
 
 mod actions;
 mod browse;
+mod choice;
 mod detail;
 mod errors;
 mod health;
@@ -80,6 +81,7 @@ pub(crate) const KIND: PaneKind = {
     kind.choice.subject = "a store";
     kind.choice.none_found = "No etcd, TiKV or Redis was found on this machine.";
     kind.choice.sample = "start 3 nodes in this session";
+    kind.choice.contents = choice::contents;
     kind.choice.forms = &[
         ("other etcd\u{2026}", "etcd"),
         ("other TiKV\u{2026}", "tikv"),

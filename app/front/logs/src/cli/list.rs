@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::args::OutputFormat;
 use crate::services::{Monitor, ServiceRow};
 
-const HEADER: [&str; 5] = ["SERVICE", "KIND", "ERR/MIN", "LINES/MIN", "LAST ERROR"];
+const HEADER: [&str; 5] = ["SERVICE", "KIND", "ERRORS/S", "LINES/S", "LAST ERROR"];
 /// The logs that have not been read after this time have unknown rates.
 const READ_BUDGET: Duration = Duration::from_secs(20);
 

@@ -28,6 +28,8 @@ use crate::layout::{Printable, Run, Text, Tone, from_column, source_color, wrap}
 
 /// A narrower pane shows only its status and title.
 const MIN_WIDTH: u16 = 18;
+/// A narrower pane abbreviates the count of a folded line.
+const MIN_WIDTH_FOR_WORDS: u16 = 40;
 /// The pause before lines whose read timed out are requested again.
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_COLUMN_WIDTH: usize = 40;
@@ -183,7 +185,12 @@ impl LogView {
     fn draw_folded(&mut self, canvas: &mut Canvas<'_>, area: Rect, groups: &[RepeatGroup], is_whole_log: bool) {
         let (mut spare, mut fitted) = (area.h - groups.len() as u16, Vec::new());
         for group in groups.iter().rev() {
-            let more = if group.is_early && !is_whole_log { "+" } else { "" };
+            let is_minimum = group.is_early && !is_whole_log;
+            let more = match (is_minimum, area.w) {
+                (false, _) => "",
+                (true, ..MIN_WIDTH_FOR_WORDS) => "+",
+                (true, _) => " or more",
+            };
             let count = if group.count > 1 {
                 format!(" \u{d7}{}{more}", group.count)
             } else {

@@ -39,11 +39,18 @@ const MAX_UNDATED_AGE: Duration = Duration::from_secs(12 * 3600);
 const COLUMNS: &[Column] = &[
     Column::new("service", 14, FieldType::Text, "the name").up_to(28),
     Column::new("kind", 11, FieldType::Text, "unit, container, program or system").from_table_width(100),
-    Column::new("err/min", 9, FieldType::Number, "errors in the last minute")
+    // These show the rate per second. Their values are counts, which released filters such as `errors:>5` compare.
+    Column::new("errors/s", 10, FieldType::Number, "errors in the last minute")
         .alias("errors")
         .descending(),
-    Column::new("lines/min", 11, FieldType::Number, "entries in the last minute").alias("lines"),
-    Column::new("10 min", 12, FieldType::Text, "errors in each of the last ten minutes").from_table_width(70),
+    Column::new("lines/s", 9, FieldType::Number, "entries in the last minute").alias("lines"),
+    Column::new(
+        "last 10 min",
+        12,
+        FieldType::Text,
+        "errors in each of the last ten minutes",
+    )
+    .from_table_width(70),
     Column::new("last error", 28, FieldType::Text, "the newest error")
         .alias("error")
         .up_to(400),

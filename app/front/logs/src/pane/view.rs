@@ -222,7 +222,7 @@ impl View for LogView {
         let is_filtered = snapshot.filters.iter().any(|filter| filter.enabled) || snapshot.level.is_some();
         let has_postponed_lines = self.logs.has_postponed_lines();
         let is_tail = has_postponed_lines || self.logs.has_cut_journal();
-        let total = grouped(snapshot.lines) + if is_tail { "+" } else { "" };
+        let total = grouped(snapshot.lines);
         let mut parts = vec![if is_filtered {
             format!("{}/{total}", grouped(snapshot.rows))
         } else {

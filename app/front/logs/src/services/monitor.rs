@@ -37,14 +37,15 @@ impl ServiceRow {
         }
     }
 
-    /// Formats a part of the current rate: `?` if it is unknown, and an estimate after `~`.
+    /// Formats a part of the current rate per second: `?` if it is unknown, and an estimate after `~`.
     pub(crate) fn rate_text(&self, part: fn(Rate) -> f64) -> String {
         self.activity.rate().map_or("?".to_owned(), |rate| {
-            format!(
-                "{}{}",
-                if rate.is_estimate { "~" } else { "" },
-                format::count(part(rate).round() as u64)
-            )
+            let per_second = part(rate) / 60.0;
+            match per_second {
+                ..=0.0 | 0.1.. if rate.is_estimate => format!("~{}", format::rate(per_second)),
+                ..=0.0 | 0.1.. => format::rate(per_second),
+                _ => "<0.1".to_owned(),
+            }
         })
     }
 

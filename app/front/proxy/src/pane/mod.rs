@@ -88,6 +88,15 @@ pub(crate) const KIND: PaneKind = {
     kind.choice.none_found = "No listener was found on this machine.";
     kind.choice.notes = &["The proxy takes a free local port and shows what you send to that port."];
     kind.choice.sample = "proxy this session's metrics";
+    kind.choice.contents = |_| {
+        &[
+            ("1 Live", "each request sent to the proxy's port, with headers and body"),
+            ("2 Routes", "the rate, errors and latency of each route"),
+            ("5 Errors", "the failed requests, and their causes"),
+            ("6 Paths", "the paths that fail most, and the slowest"),
+            ("h", "holds matching requests, to edit or kill them"),
+        ]
+    };
     kind.choice.forms = &[("other address\u{2026}", "proxy")];
     kind
 };

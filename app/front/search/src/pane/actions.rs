@@ -16,6 +16,7 @@ pub(super) enum SearchAction {
     Open,
     Edit(Field),
     ChangeQuery(fn(&mut Query)),
+    ChangeDirectory,
     Clear,
     History {
         is_back: bool,
@@ -119,6 +120,8 @@ impl SearchView {
             change("Alt-h", "toggle hidden files", |query| query.hidden ^= true),
             idle("Alt-g", "choose files by glob (*.rs !doc/**)", A::Edit(Field::Globs)),
             idle("Alt-t", "choose files by type (rust !js)", A::Edit(Field::Types)),
+            list("Ctrl-o", "search another directory\u{2026}", A::ChangeDirectory)
+                .require(!self.is_picker, "this search covers the whole session"),
             list("\\", "clear the query", A::Clear),
             list("r", "search again", A::SearchAgain),
             idle("l", "show skipped files and index use", A::Show(LOG_TAB)),
@@ -150,6 +153,11 @@ impl SearchView {
             SearchAction::ChangeQuery(change) => {
                 change(&mut self.query);
                 self.send_query();
+            }
+            SearchAction::ChangeDirectory => {
+                cx.set_base_dir(self.root.clone());
+                let help = "a directory such as /etc; Tab completes it";
+                cx.prompt(Prompt::new("search in: ", "", help).for_path(), action);
             }
             SearchAction::Clear => {
                 (self.inputs, self.editing) = (Default::default(), Some(Field::Text));
@@ -232,7 +240,11 @@ impl SearchView {
                 self.list.select(&self.handle.snapshot(), position);
             }
             None if row == 0 => self.editing = Some(Field::Text),
-            None => {}
+            None => {
+                if let Some(path) = self.directory_at(row).filter(|_| self.shows_start_page()) {
+                    self.change_directory(path)?;
+                }
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The directories that the search pane offers before it starts.
+//! The directories that the search pane offers, and their list for a pane with `choose #true`.
 
 use std::path::{Path, PathBuf};
 
@@ -16,18 +16,22 @@ pub(super) fn configured(spec: &PaneSpec, cwd: &Path) -> Option<Target> {
     option(spec, "path").is_none().then(target)
 }
 
-fn directories(shell_dir: Option<PathBuf>) -> Vec<Target> {
+/// Returns the directories that are offered on any machine, with their labels. They may not exist.
+pub(super) fn usual_directories(shell_dir: Option<PathBuf>) -> impl Iterator<Item = (&'static str, PathBuf)> {
     let all = [
         ("shell's directory", shell_dir),
         ("configuration", Some("/etc".into())),
         ("logs", Some("/var/log".into())),
         ("home", std::env::home_dir()),
     ];
-    let target = |(name, dir): (&str, Option<PathBuf>)| {
-        let dir = dir.filter(|dir| dir.is_dir())?;
-        let path = dir.to_str()?;
+    all.into_iter().filter_map(|(label, dir)| Some((label, dir?)))
+}
+
+fn directories(shell_dir: Option<PathBuf>) -> Vec<Target> {
+    let target = |(name, dir): (&str, PathBuf)| {
+        let path = dir.to_str().filter(|_| dir.is_dir())?;
         let launch = Launch::Options(options(&[("path", path)]));
         Some(Target::new(name, path, SEARCH, launch))
     };
-    all.into_iter().filter_map(target).collect()
+    usual_directories(shell_dir).filter_map(target).collect()
 }

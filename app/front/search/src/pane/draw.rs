@@ -21,7 +21,7 @@ use qd_ui::Role;
 use super::{SearchView, Snapshot, skipped, source};
 
 /// The rows of the pattern and its switches.
-const QUERY_ROWS: u16 = 2;
+pub(super) const QUERY_ROWS: u16 = 2;
 /// From this width, the preview is beside the results instead of below them.
 const SIDE_BY_SIDE_WIDTH: u16 = 100;
 /// The most hyperlinks that a pane creates, since the table of links is bounded.
@@ -57,6 +57,10 @@ impl SearchView {
         self.list.drawn.clear();
         if let Some(review) = &mut self.replacement.review {
             review.draw(canvas, area, focus);
+            return Ok(());
+        }
+        if self.shows_start_page() {
+            self.draw_start_page(canvas, area);
             return Ok(());
         }
         if self.opens_preview && area.w >= SIDE_BY_SIDE_WIDTH {
@@ -109,7 +113,7 @@ impl SearchView {
     fn placeholder(&self, snapshot: &Snapshot) -> Option<String> {
         Some(match (snapshot.query.text.is_empty(), snapshot.state) {
             (true, _) if self.is_picker => "Type to search files, scrollback, open logs and shell history.".to_owned(),
-            (true, _) => "Type to search the files of this directory. Esc, then ? lists the keys.".to_owned(),
+            (true, _) => String::new(),
             _ if snapshot.totals.lines > 0 => return None,
             (_, State::Running) => format!("searching, {:.1} s", snapshot.elapsed.as_secs_f64()),
             (_, State::Cancelled) => "stopped before the first match \u{b7} r searches again".to_owned(),

@@ -3,6 +3,7 @@
 
 mod actions;
 mod choice;
+mod directory;
 mod draw;
 mod matches;
 mod picker;
@@ -34,7 +35,7 @@ use qd_pane::{
     view::{EngineGuard, refused},
 };
 use qd_search_live::{
-    Field, Files, IndexUnavailable, Query, QueryError, Source,
+    Field, IndexUnavailable, Query, QueryError, Source,
     engine::{Command, Config, LiveEngine, State, View as Snapshot},
     saved::{SavedSearch, SearchStore},
 };
@@ -100,11 +101,19 @@ pub(crate) const KIND: PaneKind = {
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let root = root_dir(spec)?;
     let config = Config {
-        sources: vec![Arc::new(Files::indexed(&root).with_root_view())],
+        sources: vec![directory::files_in(&root)],
         state: state_dir(spec, "search"),
     };
     let mut view = SearchView::start(context.supervisor, Arc::clone(&context.wake), config, root)?;
     context.publish(&*view.handle);
+    let label = if spec.args.contains_key("path") {
+        "opened with"
+    } else {
+        "working directory"
+    };
+    view.directories = directory::directories(&view.root, label, context.shell_dir.clone());
+    // The start page does without a history that cannot be read. Ctrl-p reports the error.
+    view.recent = view.read_store(SearchStore::history).unwrap_or_default();
     let option = |name: &str| spec.args.get(name).cloned().unwrap_or_default();
     let query = Query {
         text: option("query"),
@@ -150,6 +159,11 @@ struct SearchView {
     /// Whether Enter came in the picker before the query's first match.
     opens_first_match: bool,
     root: PathBuf,
+    /// The files of `root`, once the user has changed that.
+    changed_source: Option<Arc<dyn Source>>,
+    directories: Vec<directory::Directory>,
+    /// The history for the start page, newest last.
+    recent: Vec<Query>,
     /// The directory of `store`.
     state_dir: PathBuf,
     store: SearchStore,
@@ -189,6 +203,9 @@ impl SearchView {
             wants_to_close: false,
             opens_first_match: false,
             root,
+            changed_source: None,
+            directories: Vec::new(),
+            recent: Vec::new(),
             state_dir,
             store,
             saved: Vec::new(),
@@ -309,6 +326,11 @@ impl View for SearchView {
             }
         }
         let snapshot = self.snapshot();
+        if !self.has_failed()
+            && let Err(error) = self.restore_directory(&snapshot)
+        {
+            cx.error(error);
+        }
         self.list.sync(&snapshot);
         if let Err(error) = self.update_replacement(&snapshot.replace, cx) {
             cx.error(error);
@@ -377,6 +399,8 @@ impl View for SearchView {
 
     fn submit(&mut self, action: &SearchAction, text: &str, cx: &mut Context) -> Result<(), InputError> {
         match (action, text.trim()) {
+            (SearchAction::ChangeDirectory, "") => return Err("a directory is required".into()),
+            (SearchAction::ChangeDirectory, path) => self.change_directory(path.into()).map_err(String::from)?,
             (SearchAction::Save, "") => return Err("a name is required".into()),
             (SearchAction::Save, name) => {
                 let (store, saved_name, query) = (self.store.clone(), name.to_owned(), self.query.clone());
@@ -412,6 +436,13 @@ impl View for SearchView {
     }
 
     fn body_input(&mut self, event: &InputEvent, cx: &mut Context) -> bool {
+        if let InputEvent::Key(key) = event
+            && key.kind != KeyKind::Release
+            && self.shows_start_page()
+            && self.start_page_key(key, cx)
+        {
+            return true;
+        }
         match event {
             InputEvent::Key(key) if key.kind != KeyKind::Release && self.is_typing() => return self.query_key(key),
             InputEvent::Paste(bytes) if self.is_typing() => {
@@ -444,6 +475,11 @@ impl View for SearchView {
 }
 
 impl SessionHooks for SearchView {
+    fn changed_options(&self) -> Vec<(String, String)> {
+        let path = self.root.to_str().filter(|_| self.changed_source.is_some());
+        Vec::from_iter(path.map(|path| ("path".to_owned(), path.to_owned())))
+    }
+
     fn is_restricted(&self) -> bool {
         skipped::denied(&self.snapshot()).is_some()
     }

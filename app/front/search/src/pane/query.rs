@@ -14,6 +14,7 @@ use super::SearchView;
 
 pub(super) const HINTS: &[(&str, &str)] = &[
     ("Enter", "results"),
+    ("Ctrl-o", "directory"),
     ("Alt-r", "regex"),
     ("Alt-w", "word"),
     ("Alt-c", "case"),
@@ -114,6 +115,8 @@ impl SearchView {
     pub(super) fn add_to_history(&mut self) {
         if !self.query.text.is_empty() {
             self.history_index = None;
+            self.recent.retain(|query| *query != self.query);
+            self.recent.push(self.query.clone());
             let (store, query) = (self.store.clone(), self.query.clone());
             let dir = self.state_dir.clone();
             let thread = std::thread::Builder::new().name("qd-search-keep".into());

@@ -7,7 +7,7 @@ use qd_core::{
     filter::FieldType::{Bool, Bytes, Duration, Keyword, Number, Text},
 };
 use qd_flows::{ColumnSpec, FlowItem, StoredFlow, endpoint_name, flow_row};
-use qd_kit::{Column, Detail, Row, Tab, field, format, line};
+use qd_kit::{Column, Detail, Line, Row, Tab, field, format, line};
 use qd_os::text::escape_line;
 use qd_pane::{choice::Target, view::known_fields};
 use qd_traffic::{Metrics, Request, ServiceInfo, ServiceStatus, ShapeStats};
@@ -188,14 +188,14 @@ pub(super) fn service(service: &ServiceStatus, item: fn(String) -> Item, prefix:
 }
 
 /// Returns a row of the chooser. Its effect is in the status line.
-pub(super) fn target(target: Target, role: Role) -> Row<Item> {
+pub(super) fn target(target: Target) -> Row<Item> {
     let name = escape_line(&target.name);
     let effect = if target.location == qd_pane::choice::RUNNING {
         "still running"
     } else {
         "opens a proxy"
     };
-    let row = Row::new(&name, Item::Target(target)).text(name).accent(role);
+    let row = Row::new(&name, Item::Target(target)).text(name);
     (1..SOURCE)
         .fold(row, |row, _| row.text(""))
         .text(effect)
@@ -301,6 +301,17 @@ pub(super) fn logged_detail(flow: &StoredFlow) -> Detail {
 }
 
 pub(super) fn service_detail(service: &ServiceStatus) -> Detail {
+    Detail::new(escape_line(&service.info.name), service_facts(service))
+}
+
+/// Returns the lines below the list for its selected service.
+pub(super) fn service_overview(service: &ServiceStatus) -> Vec<Line> {
+    let effect = format!("lists the requests of {}", escape_line(&service.info.name));
+    let enter = vec![(format!("{:<13}", "Enter"), Role::HintKey), (effect, Role::Text)];
+    [vec![enter], service_facts(service)].concat()
+}
+
+fn service_facts(service: &ServiceStatus) -> Vec<Line> {
     let (info, metrics) = (&service.info, service.metrics.as_ref());
     let latencies = |it: &Metrics| [it.p50, it.p95, it.p99].map(text::duration).join(" / ");
     let mut lines = Vec::from_iter(service.notes.iter().map(|note| line(escape_line(note), Role::TextWarn)));
@@ -317,7 +328,7 @@ pub(super) fn service_detail(service: &ServiceStatus) -> Detail {
     ]));
     lines.extend(info.listeners.iter().map(|it| field("listens on", escape_line(it))));
     lines.extend(service.logs.iter().map(|it| field("log", escape_line(it))));
-    Detail::new(escape_line(&info.name), lines)
+    lines
 }
 
 #[cfg(test)]

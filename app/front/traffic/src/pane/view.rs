@@ -10,6 +10,7 @@ use qd_kit::{
 };
 use qd_os::text::escape_line;
 use qd_traffic::{ServiceStatus, Source};
+use qd_tty::Size;
 use qd_ui::Role;
 
 use super::{
@@ -62,8 +63,10 @@ impl TrafficView {
             }
         }
         if let Some(chooser) = &self.chooser {
-            all.extend(chooser.forms().into_iter().map(|form| rows::target(form, Role::Text)));
-            all.push(rows::target(chooser.configured(), Role::TextWarn));
+            for target in chooser.forms().into_iter().chain([chooser.configured()]) {
+                let section = chooser.section(&target);
+                all.push(rows::target(target).section(section));
+            }
         }
         all
     }
@@ -326,6 +329,19 @@ impl View for TrafficView {
                 .is_none_or(|open| open.info.key == it.info.key && it.source.is_none())
         });
         Vec::from_iter(text::probe_notice(&self.status.probe).filter(|_| is_relevant))
+    }
+
+    fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
+        // A long list keeps its rows.
+        if self.open.is_some() || cx.table_height() > size.rows {
+            return Vec::new();
+        }
+        let lines = match (cx.selected(), &self.chooser, self.current(cx)) {
+            (Some(Item::Target(target)), Some(chooser), _) => chooser.explain(target, size.cols),
+            (_, _, Some(service)) => rows::service_overview(service),
+            _ => return Vec::new(),
+        };
+        [vec![Line::new()], lines].concat()
     }
 
     fn charts(&self, cx: &Context) -> Vec<Chart> {

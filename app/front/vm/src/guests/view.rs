@@ -176,13 +176,13 @@ impl View for GuestsView {
                 .accent(Role::TextDim);
             COLUMNS[2..].iter().fold(row, |row, _| row.cell("", None::<u64>))
         };
-        let last = self
-            .chooser
-            .iter()
-            .flat_map(|it| it.forms().into_iter().chain([it.configured()]));
+        let last = self.chooser.iter().flat_map(|chooser| {
+            let targets = chooser.forms().into_iter().chain([chooser.configured()]);
+            targets.map(move |target| (chooser.section(&target), target))
+        });
         self.found()
             .map(|it| row(it, true))
-            .chain(last.map(|it| row(Item::Target(it), false)))
+            .chain(last.map(|(section, target)| row(Item::Target(target), false).section(section)))
             .collect()
     }
 
@@ -230,7 +230,21 @@ impl View for GuestsView {
         let Some(item) = cx.selected() else {
             return Some(TableAreas::new(area, Rect { h: 0, ..area }));
         };
-        let table = take_rows(&mut area, u16::try_from(cx.rows().len() + 2).unwrap_or(u16::MAX));
+        let table = take_rows(&mut area, cx.table_height().saturating_add(1));
+        if let (Item::Target(target), Some(chooser)) = (item, &self.chooser) {
+            let mut target = target.clone();
+            target
+                .facts
+                .extend(self.engine.clone().ok().flatten().map(|notice| ("engine", notice)));
+            let mut lines = chooser.explain(&target, area.w.saturating_sub(2));
+            if self.images.is_empty() {
+                lines.extend([Line::new(), line(chooser.kind().choice.none_found, Role::TextDim)]);
+            }
+            for (index, text) in lines.iter().enumerate() {
+                canvas.line(indent(row_at(area, index), 1), text);
+            }
+            return Some(TableAreas::new(table, Rect { h: 0, ..area }));
+        }
         // The problem is shown above the table.
         for (label, value) in fields(item, &self.engine)
             .iter()
@@ -239,13 +253,6 @@ impl View for GuestsView {
             canvas.text(indent(row_at(area, 0), 1), label, Role::TextDim);
             let used = canvas.paragraph(indent(area, 1 + LABEL_WIDTH), &escape_line(value), Role::Text);
             take_rows(&mut area, used);
-        }
-        if let (Item::Target(_), Some(chooser), []) = (item, &self.chooser, &*self.images) {
-            canvas.text(
-                indent(row_at(area, 1), 1),
-                chooser.kind().choice.none_found,
-                Role::TextDim,
-            );
         }
         Some(TableAreas::new(table, Rect { h: 0, ..area }))
     }

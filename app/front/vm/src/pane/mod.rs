@@ -74,6 +74,13 @@ pub(crate) const KIND: PaneKind = {
     kind.choice.subject = "a guest";
     kind.choice.none_found = "No image is stored. `qd image pull IMAGE` adds one.";
     kind.choice.sample = "boot the built-in demo guest";
+    kind.choice.contents = |_| {
+        &[
+            ("console", "the guest's serial port, which gets your keys"),
+            ("menu", "pause, restart, metrics and snapshots"),
+            ("Ctrl-]", "returns to this list; the guest keeps running"),
+        ]
+    };
     kind.choice.forms = &[
         ("a cloud image\u{2026}", "vm from a cloud image"),
         ("your own kernel\u{2026}", "vm from a kernel"),

@@ -48,7 +48,7 @@ fn duration_text(item: &Item, interval: &Interval<'_>) -> Option<String> {
     if finding.ended.is_some() {
         return Some("ended".to_owned());
     }
-    let text = || format!("{}+", HumanDuration(duration(finding, interval)));
+    let text = || format!("\u{2265}{}", HumanDuration(duration(finding, interval)));
     finding.began_earlier.then(text)
 }
 

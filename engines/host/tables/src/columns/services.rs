@@ -21,14 +21,18 @@ fn source<T>(figure: Option<Figure<T>>) -> Value {
     figure.map(|figure| figure.source.as_str()).into()
 }
 
-/// Marks a count that is a lower bound.
+/// Marks a lower bound, and keeps a low rate from being rounded to none.
 fn rate_text(listed: &ListedService<'_>) -> Option<String> {
     let work = &listed.service.work;
-    Some(format!(
-        "{}{}",
-        requests_per_minute(work)?,
-        if work.is_rate_minimum { "+" } else { "" }
-    ))
+    let rate = work.rate?.value;
+    let is_low = rate > 0.0 && rate < 0.1;
+    let bound = if work.is_rate_minimum { "\u{2265}" } else { "" };
+    let digits = usize::from(rate > 0.0 && rate < 9.95);
+    Some(match (is_low, work.is_rate_minimum) {
+        (true, true) => ">0".to_owned(),
+        (true, false) => "<0.1".to_owned(),
+        (false, _) => format!("{bound}{rate:.digits$}"),
+    })
 }
 
 /// Keeps a small share of failures from being rounded to none.
@@ -43,8 +47,8 @@ pub(crate) const SERVICES: &[Column] = &[
         |row| Some(row.service.name()).into()).width(15),
     Column::for_service("state", "state", Format::Name, "its problem, or affected, errors, ok, listening or running",
         |row| Some(row.state()).into()),
-    Column::for_service("req/min", "requests_per_minute", Format::Number, "its requests or tasks in the last minute",
-        |row| requests_per_minute(&row.service.work).into()).service_shown_as(rate_text),
+    Column::for_service("req/s", "requests_per_second", Format::Number, "its requests or tasks per second",
+        |row| row.service.work.rate.map(|rate| rate.value).into()).service_shown_as(rate_text).filtered_as("rate"),
     Column::for_service("errors", "error_percent", Format::Percent, "the share of them that failed",
         |row| error_percent(&row.service.work).into()).service_shown_as(errors_text),
     Column::for_service("source", "work_source", Format::Name, "where they were counted",
@@ -58,6 +62,8 @@ pub(crate) const SERVICES: &[Column] = &[
         |Service(s), _| Some(s.addresses().join(" ")).filter(|text| !text.is_empty())),
     Column::for_service("failing", "failing", Format::Bool, "whether a finding has it as its cause or as a victim",
         |row| row.is_failing().into()).detail(),
+    Column::for_service("req/min", "requests_per_minute", Format::Number, "its requests or tasks in the last minute",
+        |row| requests_per_minute(&row.service.work).into()).detail(),
     Column::for_service("backlog", "backlog", Format::Number, "the connections that wait to be accepted",
         |row| row.service.work.backlog.map(|figure| figure.value).into()).detail(),
     Column::for_service("names", "", Format::Text, "its other names",

@@ -99,7 +99,7 @@ impl List {
         let label_width = width.saturating_sub(qd_ui::width(&headers));
         let title = match self.rows.len() - rows.len() {
             0 => self.title.clone(),
-            more => format!("{} +{more}", self.title),
+            more => format!("{} ({more} more)", self.title),
         };
         let mut lines = vec![vec![
             (pad(&title, label_width), Role::TextInfo),
