@@ -110,6 +110,18 @@ impl CheckResult {
     }
 }
 
+/// A function that writes a value under a key. Its future needs a Tokio runtime.
+pub type KeyWriter =
+    std::sync::Arc<dyn Fn(String, String) -> std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> + Send + Sync>;
+
+extension! {
+    /// The client of `qd kv serve`, for a program that must not depend on that engine.
+    StoreClient {
+        /// Returns the writer for an address. It connects on first use, and keeps its connection.
+        writer: fn(&str) -> KeyWriter,
+    }
+}
+
 extension! {
     /// A check of `qd doctor`.
     Check {

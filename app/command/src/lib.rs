@@ -19,8 +19,8 @@ pub mod words;
 
 pub use cli::{Cli, parse_millis, parse_seconds};
 pub use extensions::{
-    Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, LegacyState, LocationResolver,
-    RootHandler, ShortFlag,
+    Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, KeyWriter, LegacyState, LocationResolver,
+    RootHandler, ShortFlag, StoreClient,
 };
 pub use failure::{Failure, ResultExt};
-pub use process::{RawModeGuard, is_hangup_ignored, raise_descriptor_limit, runtime, stop_flag, stop_signals};
+pub use process::{RawModeGuard, is_hangup_ignored, raise_descriptor_limit, runtime, set_server_name, stop_flag, stop_signals};

@@ -71,3 +71,10 @@ impl Drop for RawModeGuard {
         let _terminal_may_be_closed = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }
 }
+
+/// Names a process that only runs one server, so that `ps` and the model of services can tell it from a session.
+///
+/// Call it on the main thread. `assets/programs/quarterdeck.kdl` lists the names.
+pub fn set_server_name(name: &std::ffi::CStr) {
+    let _unchanged = rustix::thread::set_name(name);
+}

@@ -16,6 +16,8 @@ pub enum TemporarySession {
     Tool(Box<PaneSpec>),
     /// A console with the layout of the options. It also ends with its first pane.
     Console,
+    /// A console that has further entries in its palette.
+    ConsoleWithEntries(Vec<PaletteEntry>),
     /// A tool that stores nothing.
     UnrecordedTool {
         /// Its view.
@@ -25,12 +27,32 @@ pub enum TemporarySession {
     },
 }
 
+/// An entry that the command of a temporary console adds to the palette.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct PaletteEntry {
+    /// The text of its row.
+    pub title: String,
+    /// The action that it runs, as the arguments of `qd action`.
+    pub action: Vec<String>,
+}
+
+impl PaletteEntry {
+    /// Creates an entry.
+    pub fn new(title: impl Into<String>, action: &[&str]) -> Self {
+        Self {
+            title: title.into(),
+            action: action.iter().map(|word| (*word).to_owned()).collect(),
+        }
+    }
+}
+
 impl TemporarySession {
     /// Returns why nothing is recorded, if that is so.
     pub(crate) fn notice(&self) -> Option<&str> {
         match self {
             Self::UnrecordedTool { notice, .. } => Some(notice),
-            Self::Tool(_) | Self::Console => None,
+            Self::Tool(_) | Self::Console | Self::ConsoleWithEntries(_) => None,
         }
     }
 }

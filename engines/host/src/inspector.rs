@@ -5,7 +5,7 @@ use std::sync::Arc;
 use qd_diagnosis::{Coverage, text};
 use qd_host_discovery::{ChangeCollector, ChangeConfig};
 use qd_host_evidence::{Collectors, Tracing};
-use qd_host_model::{Change, Sample, evidence::Evidence};
+use qd_host_model::{Change, ChangeKind, Sample, evidence::Evidence};
 use qd_host_sampler::Sampler;
 
 use crate::coverage::{CoverageTracker, sampler_coverage};
@@ -15,6 +15,8 @@ use crate::coverage::{CoverageTracker, sampler_coverage};
 pub struct Inspector {
     sampler: Sampler,
     changes: ChangeCollector,
+    /// The changes that concern a scoped sample.
+    scoped_changes: Option<Arc<[Change]>>,
     collectors: Option<Collectors>,
     coverage: CoverageTracker,
 }
@@ -38,7 +40,7 @@ impl Inspector {
     /// Returns the recent changes as of the last sample, newest first. It is the same `Arc` until they differ.
     #[must_use]
     pub fn changes(&self) -> &Arc<[Change]> {
-        self.changes.changes()
+        self.scoped_changes.as_ref().unwrap_or(self.changes.changes())
     }
 
     /// Returns whether packages, files and logins are still being read for the first time.
@@ -70,6 +72,9 @@ impl Inspector {
             .as_mut()
             .map(|collectors| collectors.collect_with_details(&mut sample, Arc::clone(&details)));
         let mut evidence = collected.unwrap_or_default();
+        if self.sampler.is_scoped() {
+            self.apply_scope(&sample, &mut evidence);
+        }
         evidence.changes = Arc::clone(self.changes());
         evidence.details = details;
         let mut coverage = sampler_coverage(&self.sampler, &sample);
@@ -81,5 +86,24 @@ impl Inspector {
             .facts
             .extend_from_slice(self.coverage.update(&sample, coverage));
         (sample, evidence)
+    }
+
+    /// Removes the evidence and the changes that were found without a process of the sample.
+    fn apply_scope(&mut self, sample: &Sample, evidence: &mut Evidence) {
+        evidence.is_scoped = true;
+        evidence.containers.clear();
+        evidence.conditions.clear();
+        evidence
+            .logs
+            .retain(|log| log.pids.iter().any(|pid| sample.process_by_pid(*pid).is_some()));
+        let is_inside = |change: &&Change| match change.kind {
+            ChangeKind::Start | ChangeKind::Restart => true,
+            ChangeKind::File => !change.subject.starts_with("/etc/"),
+            _ => false,
+        };
+        let inside = Vec::from_iter(self.changes.changes().iter().filter(is_inside).cloned());
+        if self.scoped_changes.as_deref() != Some(&inside[..]) {
+            self.scoped_changes = Some(inside.into());
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The KV pane and `qd kv`.
 
 mod cli;
+mod client;
 mod engine;
 mod kubernetes;
 mod local_etcd;
@@ -17,6 +18,7 @@ pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::KvCommands>(),
+        &client::STORE_CLIENT,
         &redis::WORKER,
         &local_etcd::WORKER,
         &local_etcd::K3S,

@@ -176,7 +176,15 @@ impl Settings {
     pub(crate) fn tool(&self) -> Option<&PaneSpec> {
         match self.temporary.as_ref()? {
             TemporarySession::Tool(spec) | TemporarySession::UnrecordedTool { spec, .. } => Some(&**spec),
-            TemporarySession::Console => None,
+            TemporarySession::Console | TemporarySession::ConsoleWithEntries(_) => None,
+        }
+    }
+
+    /// Returns the entries that the command of a temporary console has added to the palette.
+    pub(crate) fn palette_entries(&self) -> &[temporary::PaletteEntry] {
+        match &self.temporary {
+            Some(TemporarySession::ConsoleWithEntries(entries)) => entries,
+            _ => &[],
         }
     }
 

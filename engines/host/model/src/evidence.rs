@@ -36,6 +36,8 @@ macro_rules! with_fields {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Evidence {
+    /// Whether the sample has only some of the machine's processes. Findings are then limited to those.
+    pub is_scoped: bool,
     /// The sampler's further readings.
     pub details: Arc<SampleDetails>,
     /// The recent errors and last lines of programs.

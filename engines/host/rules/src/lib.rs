@@ -136,6 +136,7 @@ impl Detector {
             changes: &changes,
             activities: &self.recent.activities,
             tracker: &self.tracker,
+            reported: &self.reported,
             container_name: &|id| {
                 let known = evidence.containers.iter().find(|it| it.id == id);
                 known.map(|it| it.name.clone()).or_else(|| name_of(id))
@@ -157,18 +158,21 @@ impl Detector {
         stores::observe(&context, &mut found);
         slowness::observe(&context, &mut found);
         found.retain(|it| !observer::is_side_effect(&context, it));
+        if evidence.is_scoped {
+            found.retain(|observation| observer::is_in_scope(sample, observation));
+        }
         for observation in &mut found {
             entities::assign(&context, observation);
         }
 
         let mut configured = configured::upstreams(&context);
+        self.reported = self.reported.updated(&context, &self.incidents);
         self.tracker
             .update(interval, self.first_time, found, &evidence.changes, &self.incidents);
         configured.extend(configured::listeners(&evidence.inventory, &self.tracker));
         if configured != self.configured {
             self.configured = configured;
         }
-        self.reported.update(&evidence.conditions, sample.time, &self.incidents);
         let start = if previous.is_some() {
             self.window
                 .start

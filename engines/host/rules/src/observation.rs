@@ -30,6 +30,8 @@ pub(crate) struct Context<'a> {
     pub(crate) changes: &'a Changes<'a>,
     pub(crate) activities: &'a Activities,
     pub(crate) tracker: &'a Tracker,
+    /// The conditions that other engines had reported as of the previous sample.
+    pub(crate) reported: &'a crate::reported::ReportedFacts,
     /// Returns the name of the container with a full ID.
     pub(crate) container_name: &'a dyn Fn(&str) -> Option<String>,
 }

@@ -92,3 +92,12 @@ pub(crate) fn is_side_effect(context: &Context<'_>, it: &Observation) -> bool {
             || age < WARMUP_TIME && (it.is(&MEMORY_LEAK) || it.is(&DESCRIPTOR_LEAK))
     })
 }
+
+/// Returns whether a condition concerns the processes of a sample that has only a part of the machine.
+pub(crate) fn is_in_scope(sample: &Sample, observation: &Observation) -> bool {
+    let parent = observation.culprit.as_ref().and_then(|culprit| Some(culprit.process.as_ref()?.ppid));
+    let mut pids = observation.involved.iter().copied().chain(observation.culprit_pid()).chain(parent);
+    let has_process = pids.any(|pid| sample.process_by_pid(pid).is_some());
+    // A latent state is reported only for its effects.
+    observation.condition.role == qd_diagnosis::Role::Latent || has_process && !observation.rule.is_about_resource
+}

@@ -2,11 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use qd_catalog::Catalog;
 use qd_core::Timestamp;
-use qd_diagnosis::{Condition, Detail, Entity, Fact, IncidentTracker};
+use qd_diagnosis::{Basis, Condition, Detail, Endpoint, Entity, Fact, IncidentTracker, Link};
 
-use crate::{conditions::SUBJECT_LABEL, table::DEFAULTS};
+use crate::{conditions::SUBJECT_LABEL, observation::Context, outage::local_server, table::DEFAULTS};
 
+/// The start of the rules about a key-value store. The endpoint of such a condition is the store's own.
+const STORE_RULES: &str = "store-";
+/// A client logs the failure of a request up to this long after its cause has ended.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between updates of a condition's figures. History stores every update.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -15,15 +20,12 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct ReportedFacts(BTreeMap<(String, String), (Arc<Fact>, Timestamp)>);
 
 impl ReportedFacts {
-    /// Replaces the facts. Of two conditions with the same rule and key, the later one counts.
-    pub(crate) fn update(
-        &mut self,
-        conditions: &[(Entity, Arc<Condition>)],
-        now: Timestamp,
-        incidents: &IncidentTracker,
-    ) {
-        let earlier = std::mem::take(&mut self.0);
-        for (entity, condition) in conditions {
+    /// Returns the facts for a sample. Of two conditions with the same rule and key, the later one counts.
+    pub(crate) fn updated(&self, context: &Context<'_>, incidents: &IncidentTracker) -> Self {
+        let now = context.sample.time;
+        let earlier = &self.0;
+        let mut facts = BTreeMap::new();
+        for (entity, condition) in &context.evidence.conditions {
             let id = (condition.rule.clone(), condition.key.clone());
             let known_start = earlier.get(&id).map(|(fact, _)| fact.since);
             let relapse_start = || Some(incidents.relapse_start(condition)?.0);
@@ -35,29 +37,71 @@ impl ReportedFacts {
                 let subject = condition.labels.entry(SUBJECT_LABEL.to_owned());
                 subject.or_insert_with(|| format!("{} {endpoint}", entity.name));
             }
+            let service = store_service(context, entity, &condition);
+            if service.as_ref().is_some_and(|service| service.short_name() != entity.name) {
+                condition.service_name = Some(entity.name.clone());
+            }
             let severity = condition.severity;
-            let fact = Fact::new(entity.clone(), since, Detail::Condition(Arc::new(condition)));
+            let fact = Fact::new(service.unwrap_or_else(|| entity.clone()), since, Detail::Condition(Arc::new(condition)));
             let is_current = |(old, updated): &&(Arc<Fact>, Timestamp)| {
                 let is_as_severe = matches!(&old.detail, Detail::Condition(it) if it.severity == severity);
-                let is_fresh = old.until.is_none() && now.since(*updated) < REFRESH_INTERVAL;
+                let is_fresh = old.until.is_none() && old.entity == fact.entity && now.since(*updated) < REFRESH_INTERVAL;
                 **old == fact || is_as_severe && is_fresh
             };
             let kept = earlier.get(&id).filter(is_current).cloned();
-            self.0.insert(id, kept.unwrap_or_else(|| (Arc::new(fact), now)));
+            facts.insert(id, kept.unwrap_or_else(|| (Arc::new(fact), now)));
         }
-        for (id, (mut fact, updated)) in earlier {
-            if !self.0.contains_key(&id) && is_clearing(&fact, now, incidents) {
+        for (id, (fact, updated)) in earlier {
+            if !facts.contains_key(id) && (is_clearing(fact, now, incidents) || has_effect(context, id)) {
+                let mut fact = Arc::clone(fact);
                 if fact.until.is_none() {
                     Arc::make_mut(&mut fact).until = Some(now);
                 }
-                self.0.insert(id, (fact, updated));
+                facts.insert(id.clone(), (fact, *updated));
             }
         }
+        Self(facts)
+    }
+
+    /// Returns the link to the fault that kept the store at an endpoint from serving its clients at a time.
+    pub(crate) fn store_fault(&self, endpoint: &Endpoint, time: Timestamp) -> Option<Link> {
+        self.facts().find_map(|fact| {
+            let Detail::Condition(condition) = &fact.detail else {
+                return None;
+            };
+            let is_outage = condition.is_down && store_endpoint(condition) == Some(endpoint);
+            let is_in_time = fact.until.is_none_or(|until| time <= until.after(CLIENT_TIMEOUT));
+            (is_outage && is_in_time).then(|| Link::new(&condition.rule, &condition.key, Basis::Observed))
+        })
     }
 
     pub(crate) fn facts(&self) -> impl Iterator<Item = &Arc<Fact>> {
         self.0.values().map(|(fact, _)| fact)
     }
+}
+
+fn store_endpoint(condition: &Condition) -> Option<&Endpoint> {
+    let endpoint = condition.endpoint.as_ref();
+    endpoint.filter(|_| condition.rule.starts_with(STORE_RULES))
+}
+
+/// Returns the service of this machine that a store's condition is about. A pane knows only its product and address.
+fn store_service(context: &Context<'_>, product: &Entity, condition: &Condition) -> Option<Entity> {
+    let Endpoint::Tcp(address, None) = store_endpoint(condition)? else {
+        return None;
+    };
+    let server = local_server(context, *address)?;
+    // A tunnel or a proxy may listen there for a store on another machine.
+    let catalog = Catalog::current();
+    let is_product = catalog.by_executable(&server.info.name)?.name == catalog.by_name(&product.name)?.name;
+    is_product.then(|| context.service_entity(server))
+}
+
+/// Returns whether a condition is the observed cause of another. Without it, the last errors would be a new finding.
+fn has_effect(context: &Context<'_>, (rule, key): &(String, String)) -> bool {
+    let is_link = |link: &Link| link.basis == Basis::Observed && link.rule == *rule && link.key == *key;
+    let mut details = context.tracker.facts().map(|fact| &fact.detail);
+    details.any(|detail| matches!(detail, Detail::Condition(effect) if effect.causes.iter().any(is_link)))
 }
 
 /// Returns whether a condition that is no longer reported stays a fact. A finding gets the clear time of the host's rules.

@@ -8,6 +8,7 @@ mod descriptors;
 mod devices;
 mod mounts;
 mod process;
+mod scope;
 mod socket;
 mod storage;
 mod system;
@@ -113,6 +114,7 @@ pub struct Sampler {
     details: Arc<SampleDetails>,
     /// Absent when the sources are not this machine's.
     events: Option<EventWatcher>,
+    scope: Option<scope::Scope>,
 }
 
 impl fmt::Debug for Sampler {
@@ -155,8 +157,15 @@ impl Sampler {
             cpu_delays: CpuDelays::default(),
             details: Arc::default(),
             events: context.proc.is_procfs().then(EventWatcher::default),
+            scope: scope::Scope::from_environment(),
             context,
         }
+    }
+
+    /// Returns whether `QD_HOST_SCOPE` limits its samples to one process and its descendants.
+    #[must_use]
+    pub fn is_scoped(&self) -> bool {
+        self.scope.is_some()
     }
 
     /// Removes the limit on sockets, for samples that are not stored.
@@ -229,6 +238,9 @@ impl Sampler {
         sample
             .notices
             .extend(self.omissions().map(|omission| format!("{omission}.")));
+        if let Some(scope) = &mut self.scope {
+            scope.apply(&mut sample, &mut details);
+        }
         self.details = Arc::new(details);
         self.context.tick += 1;
         sample

@@ -4,6 +4,7 @@
 //! not report Raft indexes, so the status has none.
 
 mod keys;
+mod own_nodes;
 mod proto;
 mod reserve;
 mod status;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use qd_core::{Context, Engine, Schema, WatchCell, supervise::Request};
-use qd_kv_view::{Answer, Backend, ClusterStatus, Command, CommandError, Observations, Reply, Writes};
+use qd_kv_view::{Answer, Backend, ClusterStatus, Command, CommandError, Node, Observations, Reply, Writes};
 use qd_kv_wire::dial::{Address, Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 use tokio::sync::{Notify, mpsc};
@@ -50,6 +51,14 @@ impl Engine for TikvEngine {
     }
 }
 
+/// Returns the node that a command stops or brings back.
+fn controlled_node(command: &Command, status: &ClusterStatus) -> Option<Node> {
+    match command {
+        Command::Act(action) if own_nodes::VERBS.contains(&action.verb()) => status.node(action.node()?).cloned(),
+        _ => None,
+    }
+}
+
 impl TikvEngine {
     /// Runs the engine for `Supervisor::start_with`. `seen` receives the observations just before each status.
     pub fn run_observed(
@@ -62,7 +71,8 @@ impl TikvEngine {
 
     async fn serve(config: Config, seen: WatchCell<Observations>, mut cx: Context<Self>) -> Result<(), SetupError> {
         let name = Address::parse(config.endpoints.first().ok_or(SetupError::NoEndpoint)?)?.to_string();
-        let mut probe = status::Probe::new(config.endpoints, Dialer::new(&config.tls)?);
+        let dialer = Dialer::new(&config.tls)?;
+        let mut probe = status::Probe::new(config.endpoints, dialer.clone());
         let (out, mut polls) = mpsc::channel(1);
         let regions_changed = Arc::new(Notify::new());
         let changed = Arc::clone(&regions_changed);
@@ -100,8 +110,13 @@ impl TikvEngine {
                             (None, None) => reply.send(Err(CommandError::Unavailable("PD is not responding".to_owned()))),
                             (None, Some(client)) => {
                                 let changed = matches!(command, Command::Act(_)).then(|| Arc::clone(&regions_changed));
+                                let node = controlled_node(&command, &last);
+                                let dialer = dialer.clone();
                                 cx.spawn(async move {
-                                    reply.send(keys::answer(&client, command).await);
+                                    reply.send(match (command, node) {
+                                        (Command::Act(action), Some(node)) => own_nodes::act(&client, &dialer, &action, &node).await,
+                                        (command, _) => keys::answer(&client, command).await,
+                                    });
                                     if let Some(changed) = changed {
                                         changed.notify_one();
                                     }

@@ -17,7 +17,7 @@ use qd_kv_wire::{meta, pd};
 use tokio::time::{Instant, timeout};
 
 use crate::proto::{GetStoreRequest, RegionInfo, ScanRegionsRequest, StoreStats};
-use crate::reserve;
+use crate::{own_nodes, reserve};
 
 const PD_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -194,6 +194,10 @@ impl Probe {
             observations.nodes.insert(node.id, seen);
             nodes.push(node);
         }
+        let is_healthy = times.1.is_some() && nodes.iter().all(|node| node.state.votes());
+        if observations.is_own_store && !is_healthy {
+            own_nodes::read_states(&client, &self.dialer, &mut nodes).await;
+        }
         let up = Vec::from_iter(nodes.iter().filter(|node| node.state.votes()).map(|node| node.id));
         let mut regions = None;
         if is_due(self.regions_due) || up != self.up {
@@ -289,7 +293,7 @@ fn node(store: meta::Store, details: &StoreDetails, now: Option<Ts>) -> (Node, N
     ];
     let node = Node {
         id: store.id,
-        name: format!("store {}", store.id),
+        name: format!("{} {}", if is_own(&store) { "node" } else { "store" }, store.id),
         address: store.address,
         state: if is_up {
             NodeState::Up
@@ -405,6 +409,10 @@ pub(crate) fn update(
             }
             cluster_status.oldest = poll.times.0.map(|ts| ts.0).filter(|ts| *ts > 0);
             cluster_status.newest = poll.times.1.map(|ts| ts.0);
+            cluster_status.cannot = cannot();
+            if poll.observations.is_own_store {
+                cluster_status.cannot.retain(|verb, _| !own_nodes::VERBS.contains(verb));
+            }
             seen.publish(poll.observations);
             Some(poll.client)
         }

@@ -60,6 +60,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 }
 
 pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
+    qd_command::set_server_name(c"qd-kv");
     let root = a.data.clone().unwrap_or_else(|| session::paths().state_dir.join("kv"));
     let region: Bytes = a.region_size.parse().map_err(Failure::usage)?;
     if region.0 < 1 << 16 {

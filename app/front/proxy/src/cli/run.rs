@@ -145,6 +145,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         }
         return open_pane(cli, a, &source);
     }
+    qd_command::set_server_name(c"qd-proxy");
     qd_command::raise_descriptor_limit();
     // Without any subscriber, `tracing` prepares a `log` record for each of the HTTP/2 library's spans.
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::default());

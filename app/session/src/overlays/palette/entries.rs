@@ -19,6 +19,7 @@ use crate::{
     chrome::{action_keys, tab_label},
     overlays::{item, new_pane::template_items},
     panes::Panes,
+    temporary::PaletteEntry,
 };
 
 const TITLES: &str = include_str!("titles.txt");
@@ -107,6 +108,13 @@ pub(super) fn actions(keymap: &Keymap, context: &Context) -> Vec<Entry> {
         }
     }
     entries
+}
+
+/// Converts an entry of a temporary console, unless its action is invalid.
+pub(super) fn added(entry: &PaletteEntry) -> Option<Entry> {
+    let choice = Choice::Action(Invocation::parse(&entry.action).ok()?.action);
+    let row = item(format!("added {}", entry.title), entry.title.clone(), "");
+    Some(Entry::new(row, "", None, Strictness::AllWords, choice).with_bonus(COMMON_BONUS))
 }
 
 pub(super) fn settings() -> Entry {

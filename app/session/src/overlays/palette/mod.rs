@@ -67,6 +67,7 @@ impl Palette {
         let mut entries = entries::actions(settings.keymap(), &panes.context(model));
         entries.extend(entries::tabs(model, settings.keymap()));
         if !settings.is_replay() {
+            entries.extend(settings.palette_entries().iter().filter_map(entries::added));
             entries.push(entries::settings());
             entries.extend(entries::tasks(panes, settings.fronts()));
         }

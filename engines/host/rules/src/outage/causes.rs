@@ -71,6 +71,7 @@ pub(super) fn join(
             let is_specific = failure.class().is_systemic() || failure.pattern.example.upstream.is_some();
             let is_independent = failure.is_harmful() && failure.log.origin == leading.log.origin && is_specific;
             if (found[effect].condition.causes.is_empty() || is_independent)
+                && !search.link_store_fault(found)
                 && let Some(cause) = search.cause(found)
             {
                 link(found, effect, cause, Basis::Observed);
@@ -140,6 +141,28 @@ impl Search<'_> {
             _ => return None,
         };
         Some(infer(found, cause))
+    }
+
+    /// Links an error to the fault that a pane reports of the store at its address. Returns whether there is one.
+    fn link_store_fault(&self, found: &mut [Observation]) -> bool {
+        // A store that refuses connections is not the one that a pane has seen, or its state is outdated.
+        let target = self.target().filter(|_| self.error.class != ErrorClass::Refused);
+        let Some(target @ Target::Tcp(address, _)) = target else {
+            return false;
+        };
+        let Some(link) = self.context.reported.store_fault(&target.endpoint(), self.time) else {
+            return false;
+        };
+        let failure = match self.error.class {
+            ErrorClass::TimedOut => CallFailure::TimedOut,
+            _ => CallFailure::Rejected,
+        };
+        self.mark_edge(found, target.endpoint(), super::local_server(self.context, address), failure);
+        let causes = &mut found[self.effect].condition.causes;
+        if !causes.contains(&link) {
+            causes.push(link);
+        }
+        true
     }
 
     fn facts(&self) -> Option<&ProcessContext> {

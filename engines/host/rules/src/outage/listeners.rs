@@ -31,6 +31,12 @@ pub(super) fn owner<'a>(sample: &'a Sample, socket: &Socket) -> Option<&'a Arc<P
     sample.process(socket.owner?)
 }
 
+/// Returns the process of this machine that listens on an address, as the sampler sees that.
+pub(crate) fn local_server<'a>(context: &Context<'a>, address: SocketAddr) -> Option<&'a Arc<Process>> {
+    let listener = Target::Tcp(address, None).localised(context)?.listener(context.sample)?;
+    owner(context.sample, listener)
+}
+
 /// An address as a client sees it.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Target<'a> {

@@ -23,6 +23,7 @@ use qd_diagnosis::{Basis, Fact, Link, list};
 use qd_host_model::{Process, Sample};
 pub(crate) use qd_services::main_process;
 
+pub(crate) use self::listeners::local_server;
 pub use self::postmortems::{ExitExplanation, explain_exit};
 pub use self::quotes::{gist, quote, quote_error};
 use self::table::{BLOCKED_OUTPUT, DEADLOCK, LOCK_WAIT, STOPPED_PROCESS, UNCLOSED_SOCKETS, UNRESPONSIVE_SERVER};
