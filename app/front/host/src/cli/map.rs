@@ -55,7 +55,7 @@ impl MapArgs {
             Target::Object(object) => return self.workload(object).map(ServiceRef::Workload),
             Target::Port(port) => format!("port {port}"),
             Target::Number(port) => format!("port {port}"),
-            target @ (Target::Name(_) | Target::Pid(_) | Target::Container(_) | Target::Guest(_)) => target.to_string(),
+            target @ (Target::Name(_) | Target::Pid(_) | Target::Container(_)) => target.to_string(),
             // A URL, address or socket. The text is left out, since a URL may hold a password.
             _ => {
                 return Err(Failure::usage(
