@@ -1,0 +1,166 @@
+//! The contents of a map.
+
+use std::time::Duration;
+
+use qd_ui::Role;
+
+/// The state of a node, in ascending order of urgency.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Health {
+    /// Too little is known for a verdict.
+    #[default]
+    Unknown,
+    /// It is known to work.
+    Healthy,
+    /// It suffers from another's problem.
+    Affected,
+    /// It is the cause of a problem.
+    Failing,
+}
+
+impl Health {
+    /// Returns the glyph that carries the meaning without colour. An unknown state has none.
+    #[must_use]
+    pub const fn mark(self) -> Option<&'static str> {
+        match self {
+            Self::Unknown => None,
+            Self::Healthy => Some("\u{2713}"),
+            Self::Affected => Some("!"),
+            Self::Failing => Some("\u{2717}"),
+        }
+    }
+
+    /// Returns the colour of the mark.
+    #[must_use]
+    pub const fn role(self) -> Role {
+        match self {
+            Self::Unknown => Role::TextDim,
+            Self::Healthy => Role::TextOk,
+            Self::Affected => Role::TextWarn,
+            Self::Failing => Role::TextError,
+        }
+    }
+
+    /// Returns whether it is the cause or a victim of a problem.
+    #[must_use]
+    pub const fn is_problem(self) -> bool {
+        matches!(self, Self::Affected | Self::Failing)
+    }
+}
+
+/// A service, a group of clients or an address. A metric that is `None` is unknown, and is not drawn.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Node {
+    /// The key by which edges and the selection refer to it.
+    pub id: String,
+    /// The name to show.
+    pub name: String,
+    /// The verdict.
+    pub health: Health,
+    /// A few words, such as `crash loop`, `2/3 ready` or `:8080`.
+    pub state: String,
+    /// Requests per second.
+    pub rate: Option<f64>,
+    /// Whether the true rate may be higher.
+    pub is_rate_minimum: bool,
+    /// The share of requests that fail, from 0 to 1.
+    pub error_share: Option<f64>,
+    /// The 95th percentile of the requests' duration.
+    pub latency: Option<Duration>,
+}
+
+impl Node {
+    /// Creates a node of which nothing is known.
+    pub fn new(id: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            id: id.into(),
+            name: name.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The calls from one node to another.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Edge {
+    /// The ID of the client.
+    pub caller: String,
+    /// The ID of the server.
+    pub callee: String,
+    /// A word or two on how the calls fail, such as `refused`.
+    pub failure: Option<String>,
+    /// Whether the calls are only configured, and have not been seen.
+    pub is_assumed: bool,
+}
+
+impl Edge {
+    /// Creates an edge whose calls have been seen.
+    pub fn new(caller: impl Into<String>, callee: impl Into<String>) -> Self {
+        Self {
+            caller: caller.into(),
+            callee: callee.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The verdict above a map.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Headline {
+    /// Its mark and colour.
+    pub health: Health,
+    /// One sentence, such as the ranked cause.
+    pub text: String,
+}
+
+impl Headline {
+    /// Creates a headline.
+    pub fn new(health: Health, text: impl Into<String>) -> Self {
+        Self {
+            health,
+            text: text.into(),
+        }
+    }
+}
+
+/// Nodes and their calls. Only the centre, what leads to it and what it leads to are drawn.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Graph {
+    /// The ID of the node that the map is about.
+    pub centre: String,
+    /// The nodes, in any order.
+    pub nodes: Vec<Node>,
+    /// The edges. They may form cycles, and several between the same nodes are drawn as their worst.
+    pub edges: Vec<Edge>,
+    /// The verdict.
+    pub headline: Option<Headline>,
+}
+
+impl Graph {
+    /// Creates a graph without nodes.
+    pub fn new(centre: impl Into<String>) -> Self {
+        Self {
+            centre: centre.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the node with an ID.
+    #[must_use]
+    pub fn node(&self, id: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the nodes that a map of it draws. The centre is the first, and nearer nodes precede farther ones.
+    #[must_use]
+    pub fn drawn_nodes(&self) -> Vec<&Node> {
+        let branches = crate::tree::grow(self).into_iter();
+        let originals = branches.filter(|branch| !branch.is_repeat);
+        originals.map(|branch| &self.nodes[branch.node]).collect()
+    }
+}

@@ -1,0 +1,15 @@
+//! The map of who calls whom. It lays out, draws and selects nodes, and knows neither machines nor clusters.
+//!
+//! A front describes its services as a [`Graph`], and shows it with a [`ServiceMap`] in a custom tab.
+
+mod draw;
+mod graph;
+mod label;
+mod layout;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod widget;
+
+pub use graph::{Edge, Graph, Headline, Health, Node};
+pub use widget::{Direction, ServiceMap};
