@@ -199,7 +199,7 @@ impl ResourceFilter {
 
     /// Compiles filters for the removal of some of `resources`. Also refuses empty and ambiguous forms, and `limit:`.
     pub fn for_removal(filters: &[String], resources: &[Resource], now: &TimeContext) -> Result<Self, Vec<Diagnostic>> {
-        let filter = compile(filters, Purpose::RemoveResources, &schema(), now)?;
+        let filter = compile(filters, Purpose::RemoveResources, &schema().with_strict_syntax(), now)?;
         if filter.limit().is_some() {
             let message = "limit: is unsupported for a removal, since excluding one item would select another; select by name, id, size or time";
             return Err(invalid(filters, message.to_owned()));

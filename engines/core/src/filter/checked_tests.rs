@@ -99,7 +99,11 @@ fn filters_that_cannot_match_fail_with_the_choices() {
         ("health!=okay", "expected ok"),
         ("health:!=okay", "expected ok"),
         ("-health:bad*", "expected ok, warning, failing"),
-        ("health:ok,failing", "invalid health"),
+        ("health:ok,failed", "invalid health `failed`"),
+        ("health in (ok, failed)", "invalid health `failed`"),
+        ("restarts:1,000", "number"),
+        ("restarts > many", "number"),
+        ("helth = ok", "did you mean health"),
         ("status:stopped", "expected running, exited"),
         (
             "helth:ok",
@@ -110,8 +114,7 @@ fn filters_that_cannot_match_fail_with_the_choices() {
         ("limit=5", "did you mean limit"),
         ("restarts>many", "number"),
         ("health=", "needs a value"),
-        ("health = failing", "without spaces"),
-        ("health !=ok", "without spaces"),
+        ("health =", "without spaces"),
         ("name=~web", "name:/regex/"),
         ("name=a,health=ok", "not commas"),
         ("health:ok or health:failing", "write OR"),
@@ -174,10 +177,81 @@ fn table_with_text_searches_for_unknown_names() {
     assert!(error("health=bad", &schema.with_text_search(TextSearch::Always)).contains("\"health=bad\""));
 }
 
+#[test]
+fn comparisons_may_have_spaces_and_lists() {
+    for schema in [table(), table().open(), Schema::records().open()] {
+        for (text, expected) in [
+            ("restarts >= 3", true),
+            ("restarts >3", false),
+            ("restarts< 4 health = failing", true),
+            ("restarts != 3", false),
+            ("restarts <> 4", true),
+            ("exit != 0", false),
+            ("NOT restarts > 3", true),
+            ("(restarts > 5 OR name = 'web 0')", true),
+            ("name == \"web 0\"", true),
+            ("level >= warn", true),
+            ("level > warn", false),
+            ("restarts:1,3", true),
+            ("restarts:1, 3 level:warn", true),
+            ("restarts=1,2", false),
+            ("restarts:!=1,3", false),
+            ("restarts != 1,2", true),
+            ("-restarts:1,3", false),
+            ("level:error,warn", true),
+            ("restarts in (1, 3)", true),
+            ("restarts IN(1,2)", false),
+            ("restarts not in [1, 2]", true),
+            ("exit NOT IN (1, 2)", false),
+            ("name in ('web 0', \"db\")", true),
+            ("name in (db, web*)", true),
+            ("name:web,db", false),
+            ("\"restarts >= 3\"", false),
+            ("name \"in\" (web*)", false),
+        ] {
+            assert_eq!(matches(text, &schema), expected, "{text}");
+            assert_eq!(warnings(text, &schema), 0, "{text}");
+        }
+    }
+}
+
+#[test]
+fn spaced_comparison_in_a_log_still_matches_its_text() {
+    let matches = |text: &str, status: Option<u16>, body: &str| {
+        let mut record = Record::build(&SourceId::new("s"), Instant::default(), Severity::Info).body(body);
+        if let Some(status) = status {
+            record = record.field("status", status).field("ports", "80,443");
+        }
+        let filter = Filter::checked(text, &Schema::records().open(), &now()).unwrap();
+        filter.matches(&record.finish())
+    };
+    assert!(matches("logged in (admin)", None, "user logged in (admin)"));
+    assert!(matches("logged in (admin)", None, "admin logged in"));
+    assert!(matches("status >= 500", Some(200), "rule status >= 500 fired"));
+    assert!(matches("status:4xx,5xx", Some(502), ""));
+    assert!(matches("ports:80,443", Some(200), ""));
+    assert!(!matches("status:\"200,502\"", Some(200), ""));
+    assert!(!matches(
+        "status in (500, 502)",
+        Some(200),
+        "info status 200, sent 1500, took 502"
+    ));
+    assert!(!matches("message >none", None, "zebra"));
+    assert!(matches("error in (level:info)", None, "error in a request"));
+}
+
+#[test]
+fn strict_syntax_has_no_lists_or_spaces() {
+    let schema = table().with_strict_syntax();
+    assert!(error("health:ok,failing", &schema).contains("invalid health"));
+    assert!(error("health = failing", &schema).contains("without spaces"));
+    assert!(!matches("health in (ok, failing)", &schema));
+}
+
 proptest! {
     #[test]
     fn diagnostics_of_any_text_are_inside_it(
-        text in r#"((health|severity|label\.|é|or|ok)?[=!<>~:"'(),/\\* -]{0,2}){0,6}"#,
+        text in r#"((health|severity|label\.|é|or|ok|1| in |not)?[=!<>~:"'(),/\\* -]{0,2}){0,8}"#,
     ) {
         for schema in [table(), table().with_text_search(TextSearch::Always), table().open()] {
             let found = Filter::checked(&text, &schema, &now()).map_or_else(|all| all, |f| f.warnings().to_vec());

@@ -39,7 +39,7 @@ pub(super) fn quote(text: &str) -> String {
 
 fn escape(text: &str, out: &mut String) {
     for c in text.chars() {
-        if scan::escapable(c) && !matches!(c, '_' | ',') {
+        if scan::escapable(c) && c != '_' {
             out.push('\\');
         }
         out.push(c);
@@ -70,16 +70,19 @@ fn spell(glob: &Glob, reads_back: impl Fn(&str) -> bool) -> String {
 
 /// Formats the value of `field:value`. Completion also uses this to insert live values.
 pub(super) fn value(glob: &Glob) -> String {
+    // A checked filter could read a bare `1,2` as a list.
     spell(glob, |text| {
-        matches!(single(&format!("x:{text}")),
-            Some(TermKind::Field { name, test: Test::Is(back), .. }) if name == "x" && back == *glob)
+        !text.contains(',')
+            && matches!(single(&format!("x:{text}")),
+                Some(TermKind::Field { name, test: Test::Is(back), .. }) if name == "x" && back == *glob)
     })
 }
 
 fn word(glob: &Glob) -> String {
-    // A checked filter would read a bare `a=b` as a comparison, and `or` as a mistake.
+    // A checked filter would read a bare `a=b` or `in` as a comparison, and `or` as a mistake.
     spell(glob, |text| {
         !scan::is_comparison(text)
+            && !text.eq_ignore_ascii_case("in")
             && !mistakes::is_suspect(text)
             && matches!(single(text), Some(TermKind::Text(back)) if back == *glob)
     })

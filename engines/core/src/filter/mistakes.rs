@@ -1,4 +1,4 @@
-//! Finds valid filters that cannot be what was meant, such as `state = running` and `state:up state:down`.
+//! Finds valid filters that cannot be what was meant, such as `web|db` and `state:up state:down`.
 
 use super::ast::{Expr, Span, Term, TermKind, Test};
 use super::diagnostic::{Diagnostic, Level};
@@ -17,7 +17,8 @@ fn operator_advice(word: &str) -> Option<&'static str> {
 
 /// Returns whether [`find`] may report this word unless it is quoted.
 pub(super) fn is_suspect(word: &str) -> bool {
-    operator_advice(word).is_some() || word.starts_with('!') || word.contains('|') || scan::operator(word, 0).is_some()
+    let is_operator = operator_advice(word).is_some() || scan::operator(word, 0).is_some();
+    is_operator || word.starts_with('!') || word.contains('|')
 }
 
 fn has_field(expr: &Expr) -> bool {
@@ -128,8 +129,9 @@ impl<'a> Finder<'a> {
             return is_negation.then_some("write - before the term");
         }
         if scan::operator(word, 0).is_some() {
-            let (name, _) = self.word(before?)?;
-            return (is_table || self.schema.declares(name)).then_some("write field:value without spaces");
+            // In text, the parser has reported a comparison with spaces that it cannot read.
+            self.word(before?)?;
+            return is_table.then_some("write field:value without spaces");
         }
         (is_table && word.contains('|') && !word.starts_with('"') && !word.contains('\\'))
             .then_some("write OR for alternatives")

@@ -18,8 +18,8 @@
 //! Matching is case-insensitive unless the term has an upper-case letter. A backslash escapes the next character. A
 //! missing field matches nothing, so `-field:x` includes items without the field and `field:!=x` does not.
 //!
-//! [`Filter::checked`] also reads `field=value`, `field!=value` and `field>value`, and refuses a filter that could only
-//! match nothing. Use it for everything that a user types.
+//! [`Filter::checked`] also reads `field=value`, `field != value`, `field > value`, `field in (a, b)` and
+//! `status:500,502`, and refuses a filter that could only match nothing. Use it for everything that a user types.
 //!
 //! A [`Filter`] is immutable and stateless, and never reads a clock.
 
@@ -34,6 +34,7 @@ mod complete;
 mod diagnostic;
 mod display;
 mod fields;
+mod list;
 mod mistakes;
 mod needle;
 mod parse;
@@ -125,8 +126,8 @@ impl Filter {
     }
 
     /// Parses and compiles a filter that a user typed. Unlike [`Filter::new`], it reads `name=value`, `name!=value` and
-    /// `name>value` as comparisons (see [`TextSearch`]), and fails with the choices for an unknown field of a closed
-    /// schema or a value outside [`Schema::with_values`].
+    /// `name>value` as comparisons (see [`TextSearch`]), also with spaces or a list of values. It fails with the choices
+    /// for an unknown field of a closed schema or a value outside [`Schema::with_values`].
     ///
     /// Its [`Filter::warnings`] are probable mistakes that only the data can confirm. Report them if nothing matches.
     pub fn checked(text: &str, schema: &Schema, now: &TimeContext) -> Result<Filter, Vec<Diagnostic>> {

@@ -27,7 +27,9 @@ pub(super) struct Parser<'a> {
     pub(super) warnings: Vec<Diagnostic>,
     depth: usize,
     groups: usize,
-    terms: usize,
+    pub(super) terms: usize,
+    /// Whether lists and comparisons with spaces are read as plain terms.
+    is_literal: bool,
     query: Query,
 }
 
@@ -49,16 +51,7 @@ pub(super) fn parse_with<'a>(
         let message = format!("filter is {} bytes long; the limit is {MAX_LENGTH}", text.len());
         return Err(Diagnostic::error(Span::new(start, text.len()), message));
     }
-    let mut parser = Parser {
-        text,
-        at: 0,
-        checked,
-        warnings: Vec::new(),
-        depth: 0,
-        groups: 0,
-        terms: 0,
-        query: Query::default(),
-    };
+    let mut parser = Parser::new(text, checked);
     if let Some(expr) = parser.any_of()? {
         parser.query.expr = expr;
     }
@@ -73,7 +66,7 @@ pub(super) fn parse_with<'a>(
     Ok((parser.query, parser.warnings))
 }
 
-fn unquote(inner: &str) -> String {
+pub(super) fn unquote(inner: &str) -> String {
     let mut text = String::with_capacity(inner.len());
     let mut chars = inner.chars().peekable();
     while let Some(c) = chars.next() {
@@ -114,7 +107,35 @@ fn plain(raw: &str) -> String {
     pieces(raw).join("*")
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(text: &'a str, checked: Option<(&'a Schema, &'a TimeContext)>) -> Self {
+        Parser {
+            text,
+            at: 0,
+            checked,
+            warnings: Vec::new(),
+            depth: 0,
+            groups: 0,
+            terms: 0,
+            is_literal: false,
+            query: Query::default(),
+        }
+    }
+
+    /// Returns the schema, if lists and comparisons with spaces are read.
+    pub(super) fn extended_schema(&self) -> Option<&'a Schema> {
+        let (schema, _) = self.checked?;
+        (!self.is_literal && !schema.has_strict_syntax()).then_some(schema)
+    }
+
+    /// Parses a part of the text again, as separate terms.
+    pub(super) fn separate_terms(&self, span: Span) -> Option<Expr> {
+        let mut parser = Parser::new(&self.text[..span.end], self.checked);
+        parser.at = span.start;
+        parser.is_literal = true;
+        parser.all_of().ok()?.filter(|_| parser.at == span.end)
+    }
+
     pub(super) fn peek(&self) -> Option<char> {
         scan::peek(self.text, self.at)
     }
@@ -248,7 +269,7 @@ impl Parser<'_> {
         if self.peek() == Some('(') {
             return self.group().map(Some);
         }
-        let expr = match self.comparison()? {
+        let expr = match self.comparison()?.or_else(|| self.field_list()) {
             Some(expr) => expr,
             None => {
                 let kind = match self.field_end(start) {

@@ -23,6 +23,11 @@ pub(super) fn boundary(text: &str, at: usize) -> bool {
     peek(text, at).is_none_or(|c| c.is_whitespace() || c == '(' || c == ')')
 }
 
+/// Returns whether `word` combines terms.
+pub(super) fn is_keyword(word: &str) -> bool {
+    matches!(word, "AND" | "OR" | "NOT")
+}
+
 /// Returns whether a backslash escapes `c`.
 pub(super) fn escapable(c: char) -> bool {
     c.is_ascii_punctuation() || c.is_whitespace()
@@ -59,6 +64,14 @@ pub(super) fn quoted(text: &str, at: usize) -> Option<usize> {
         }
     }
     None
+}
+
+/// Returns the text between the apostrophes of the term that starts at `at`, and the end of that term.
+pub(super) fn in_apostrophes(text: &str, at: usize) -> Option<(&str, usize)> {
+    let rest = text.get(at..)?.strip_prefix('\'')?;
+    let mut lengths = rest.match_indices('\'').map(|(length, _)| length);
+    let length = lengths.find(|length| boundary(rest, length + 1))?;
+    Some((&rest[..length], at + length + 2))
 }
 
 /// The closing slash of the regular expression whose opening slash is at `at`, and the end of the whole, flag included.

@@ -92,6 +92,7 @@ pub struct Schema {
     prefixes: Vec<&'static str>,
     /// The fields that have the name of a process.
     process_names: Vec<&'static str>,
+    has_strict_syntax: bool,
 }
 
 impl Schema {
@@ -174,6 +175,17 @@ impl Schema {
         self
     }
 
+    /// Turns off lists of values and comparisons with spaces. This suits a filter that selects what to delete.
+    #[must_use]
+    pub fn with_strict_syntax(mut self) -> Schema {
+        self.has_strict_syntax = true;
+        self
+    }
+
+    pub(super) fn has_strict_syntax(&self) -> bool {
+        self.has_strict_syntax
+    }
+
     /// Allows undeclared fields, and sets [`TextSearch::Always`].
     #[must_use]
     pub fn open(mut self) -> Schema {
@@ -202,6 +214,11 @@ impl Schema {
 
     pub(super) fn declares(&self, name: &str) -> bool {
         self.get(name).is_some() || self.has_prefix_of(name)
+    }
+
+    /// Returns whether an item can have a field of this name.
+    pub(super) fn allows(&self, name: &str) -> bool {
+        !self.is_closed() || self.declares(name)
     }
 
     /// Returns the declared name of which `name` is very probably a misspelling. Short names such as `pid` and `uid`
