@@ -69,7 +69,14 @@ pub struct Context<V: View> {
     pub(crate) wake: Wake,
     pub(crate) base_dir: PathBuf,
     pub(crate) verb_support: Option<VerbSupport>,
+    /// Whether the pane has a compact form.
+    may_be_compact: bool,
+    /// The rows inside the pane's frame at its last draw.
+    pub(crate) height: u16,
 }
+
+/// The height from which a pane has its full form. A zoomed pane has it on a screen of 24 rows.
+pub const FULL_FORM_ROWS: u16 = 20;
 
 impl<V: View> Context<V> {
     pub(crate) fn new(tabs: &[Tab], time: TimeCursor, wake: Wake) -> Self {
@@ -104,6 +111,8 @@ impl<V: View> Context<V> {
             wake,
             base_dir: ".".into(),
             verb_support: None,
+            may_be_compact: false,
+            height: 0,
         }
     }
 
@@ -328,6 +337,18 @@ impl<V: View> Context<V> {
         self.events.push(event);
         self.info("opened in the editor; save and quit to continue");
         Ok(())
+    }
+
+    /// Gives the pane a compact form while it is low. `size` is its size until it is drawn.
+    pub fn allow_compact_form(&mut self, size: qd_tty::Size) {
+        (self.may_be_compact, self.height) = (true, size.rows);
+    }
+
+    /// Returns whether the pane is one of several small ones on a service's tab. Its first tab then has no tab bar,
+    /// and the view should leave out whatever takes the place of rows.
+    #[must_use]
+    pub fn is_compact(&self) -> bool {
+        self.may_be_compact && self.height < FULL_FORM_ROWS
     }
 
     /// Sends an event to the session.

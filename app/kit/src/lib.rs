@@ -35,7 +35,7 @@ pub use action::{ActionMenu, ActionSpec};
 pub use canvas::{Canvas, Line, field, indent, line, row_at, split};
 pub use chart::{Chart, Series, Unit};
 pub use confirm::Confirm;
-pub use context::Context;
+pub use context::{Context, FULL_FORM_ROWS};
 pub use detail::{Detail, DetailView};
 pub use editor::{Edited, ExternalEditor, editor_at, editor_command, file_argument};
 pub use event::{Cursor, Focus, Outcome, PaneEvent, Refused, Scroll};

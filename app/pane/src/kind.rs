@@ -267,6 +267,9 @@ impl OpenContext<'_> {
     pub fn pane<V: View>(&self, view: V, spec: &PaneSpec) -> Result<ResourcePane<V>, Refused> {
         let mut pane = ResourcePane::new(view, self.time.clone(), Arc::clone(&self.wake));
         pane.cx.set_verb_support(self.verb_support());
+        if crate::companions::Role::from_spec(spec).is_some() {
+            pane.cx.allow_compact_form(self.size);
+        }
         if let Some(dir) = &spec.cwd {
             pane.cx.set_base_dir(dir.into());
         }

@@ -3,6 +3,7 @@
 //! screen. This crate has no features and knows no front.
 
 pub mod access;
+pub mod change;
 pub mod choice;
 mod chooser;
 pub mod companions;

@@ -37,6 +37,7 @@ impl<V: View> ResourcePane<V> {
     pub fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor {
         (self.area, self.cx.due) = (area, None);
         (self.detail_area, self.prompt_area) = (None, None);
+        self.cx.height = area.h;
         self.update();
         self.fills_screen = super::zoom::fills_screen(area, frame.size());
         self.cx.tabs.iter_mut().for_each(|state| state.table.hide());
@@ -63,7 +64,9 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn draw_parts(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) -> Cursor {
-        let has_tab_bar = area.h > 5 && self.view.tabs().iter().filter(|tab| !tab.is_panel).count() > 1;
+        let has_tabs = self.view.tabs().iter().filter(|tab| !tab.is_panel).count() > 1;
+        let is_bare = self.cx.is_compact() && self.cx.main_tab == 0;
+        let has_tab_bar = has_tabs && area.h > 5 && !is_bare;
         let (banners, summary) = (self.view.banners(), self.view.summary(&self.cx));
         if let Some(Modal::Prompt(prompt, action)) = &mut self.cx.modal
             && let Some(help) = self.view.prompt_help(action)
@@ -81,7 +84,12 @@ impl<V: View> ResourcePane<V> {
                 .max(u16::from(summary.is_some() && area.h > 2)),
         };
         let banner_height = to_u16(banners.len()).min(area.h / 4);
-        let footer_height = footer_height.min((area.h / 2).max(2)).min(area.h);
+        // A question names the exact change, so a compact pane gives it all the rows that it needs.
+        let max_footer_height = match self.cx.modal {
+            Some(Modal::Confirm(..)) if self.cx.is_compact() => area.h,
+            _ => (area.h / 2).max(2),
+        };
+        let footer_height = footer_height.min(max_footer_height).min(area.h);
         let heights = [
             Length(has_tab_bar.into()),
             Fill(1),

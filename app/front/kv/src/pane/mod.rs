@@ -48,6 +48,7 @@ pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("kv", "a replicated key-value store: nodes, regions and keys", open);
     kind.options = Some(&[
         "allow",
+        "anonymous",
         "ca",
         "cert",
         "data",
@@ -58,6 +59,7 @@ pub(crate) const KIND: PaneKind = {
         "listen",
         "local-certs",
         "master",
+        "memory-limit",
         "nodes",
         "password-env",
         "password-file",
@@ -67,6 +69,7 @@ pub(crate) const KIND: PaneKind = {
         "redis",
         "send-login-to",
         "server-name",
+        "service",
         "user",
         "write",
     ]);

@@ -28,7 +28,7 @@ use feed::{Feed, Sources};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("guests", "this machine's QEMU, libvirt and Firecracker guests", open);
-    kind.options = Some(&["below"]);
+    kind.options = Some(&["below", "console"]);
     kind.templates = &[PaneTemplate {
         name: "guests",
         description: "List this machine's QEMU, libvirt and Firecracker guests",

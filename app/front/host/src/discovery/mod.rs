@@ -1,5 +1,7 @@
 //! Finds the services of this machine for the proxy and KV panes. Nothing here opens a connection, but all of it can block.
 
+mod store;
+
 use std::{path::PathBuf, sync::Arc};
 
 use qd_host_model::{Process, Sample};
@@ -7,6 +9,10 @@ use qd_host_sampler::{Sampler, SamplerConfig};
 use qd_inspect::ProcessDir;
 use qd_pane::choice::{CHOOSE, Detector, Launch, Target, TargetFinder, options, test_root};
 use qd_services::{ContainerNames, Server, ServiceFinder, ServiceKind, Services};
+
+pub(crate) use store::store_options;
+
+const REDIS_PROGRAMS: [&str; 4] = ["redis-server", "redis-sentinel", "valkey-server", "valkey-sentinel"];
 
 pub(crate) const LISTENERS: TargetFinder =
     TargetFinder::new("proxy", |_| servers(&sample()).iter().flat_map(listeners).collect());
@@ -139,7 +145,6 @@ fn process_text(process: &Process) -> String {
 
 /// Returns the row for a Redis, Valkey or Sentinel, also behind the standard port of a container.
 fn redis(name: &str, service: &Server, sample: &Sample) -> Option<Target> {
-    const PROGRAMS: [&str; 4] = ["redis-server", "redis-sentinel", "valkey-server", "valkey-sentinel"];
     // The cluster bus has a higher port.
     let address = service.tcp_addresses().first().copied();
     let port = address.map(|address| format!(":{}", address.port()));
@@ -153,7 +158,7 @@ fn redis(name: &str, service: &Server, sample: &Sample) -> Option<Target> {
     let mut servers = sample
         .processes
         .iter()
-        .filter(|it| PROGRAMS.contains(&it.info.name.as_str()));
+        .filter(|it| REDIS_PROGRAMS.contains(&it.info.name.as_str()));
     let name = match servers.find(is_owner) {
         Some(server) => {
             let title = title(server);
