@@ -8,12 +8,16 @@ use std::collections::BTreeMap;
 pub struct Workload {
     /// The kind and name, such as `deployment/web`.
     pub object: String,
-    /// The namespace.
+    /// The namespace; empty for that of the context.
     pub namespace: String,
     /// The context (default: the current one).
     pub context: Option<String>,
     /// The kubeconfig files, separated by colons (default: kubectl's).
     pub kubeconfig: Option<String>,
+    /// The ID of the cluster. The context is refused if it has come to name another.
+    pub cluster: Option<String>,
+    /// Whether it was seen in a read-only pane, so that the panes opened from there refuse changes too.
+    pub is_read_only: bool,
 }
 
 impl Workload {
@@ -40,7 +44,7 @@ pub enum ServiceRef {
 
 impl ServiceRef {
     /// The names of the pane options that hold a reference.
-    pub const OPTIONS: [&str; 4] = ["service", "namespace", "context", "kubeconfig"];
+    pub const OPTIONS: [&str; 6] = ["service", "namespace", "context", "kubeconfig", "cluster", "read-only"];
 
     /// Returns the name as a user would type it.
     #[must_use]
@@ -57,13 +61,14 @@ impl ServiceRef {
         let mut options = BTreeMap::from([("service".to_owned(), self.name().to_owned())]);
         if let Self::Workload(workload) = self {
             options.insert("namespace".to_owned(), workload.namespace.clone());
-            options.extend(workload.context.clone().map(|name| ("context".to_owned(), name)));
-            options.extend(
-                workload
-                    .kubeconfig
-                    .clone()
-                    .map(|files| ("kubeconfig".to_owned(), files)),
-            );
+            for (name, value) in [
+                ("context", workload.context.as_deref()),
+                ("kubeconfig", workload.kubeconfig.as_deref()),
+                ("cluster", workload.cluster.as_deref()),
+                ("read-only", workload.is_read_only.then_some("true")),
+            ] {
+                options.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+            }
         }
         options
     }
@@ -78,6 +83,8 @@ impl ServiceRef {
         let mut workload = Workload::new(name, namespace);
         workload.context = options.get("context").cloned();
         workload.kubeconfig = options.get("kubeconfig").cloned();
+        workload.cluster = options.get("cluster").cloned();
+        workload.is_read_only = options.get("read-only").is_some_and(|value| value != "false");
         Some(Self::Workload(workload))
     }
 }
@@ -90,6 +97,8 @@ mod tests {
     fn a_reference_survives_as_a_panes_options() {
         let mut workload = Workload::new("deployment/web", "shop");
         workload.context = Some("staging".to_owned());
+        workload.cluster = Some("00000000000000a1".to_owned());
+        workload.is_read_only = true;
         for service in [
             ServiceRef::Local("shop.service".to_owned()),
             ServiceRef::Workload(workload),

@@ -217,6 +217,7 @@ impl SelectedService {
         match verb {
             ServiceVerb::Why => {
                 options.remove("service");
+                options.remove("read-only");
                 options.insert("target".to_owned(), why_target(service.name()));
                 // The why pane starts at once only for a recent request, so a saved copy of it sends nothing.
                 options.insert("requested".to_owned(), crate::now().at.0.to_string());
@@ -294,6 +295,8 @@ impl<V: View> Context<V> {
                 (Some(ServiceRef::Workload(_)), ServiceVerb::Files | ServiceVerb::Edit | ServiceVerb::Test) => {
                     Some("a workload has no files on this machine")
                 }
+                // Only the Kubernetes front changes a cluster, with the action of `SelectedService::with_own_key`.
+                (Some(ServiceRef::Workload(_)), ServiceVerb::Restart) => Some("R on its tab restarts a workload"),
                 (Some(ServiceRef::Workload(_)), ServiceVerb::Reload) => Some("a workload can only be restarted"),
                 (Some(ServiceRef::Local(name)), ServiceVerb::Why) if is_address(name) => Some("its name is an address"),
                 _ => None,

@@ -28,6 +28,7 @@ pub mod service_logs;
 pub mod task;
 mod terminal;
 pub mod view;
+pub mod workload_map;
 
 pub use compat::DEFAULT_TIME_CURSOR;
 pub use copy::copied_message;
