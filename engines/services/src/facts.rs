@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use qd_core::Severity;
+use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, Fact, RequestSource, Requests, Role, Step};
 use qd_host_model::{edges, evidence::ERROR_WINDOW};
 
@@ -132,6 +132,7 @@ pub(crate) fn add_peers(finder: &ServiceFinder<'_>, services: &mut Services) {
         }
         caller.endpoint.clone_from(&upstream.endpoint);
         caller.failure = upstream.failure;
+        caller.is_assumed = upstream.is_assumed;
         let position = |peer: &Peer| services.position(peer.entity.as_ref()?);
         let (client, server) = (position(&caller), position(&upstream));
         if let Some(index) = client {
@@ -146,13 +147,16 @@ pub(crate) fn add_peers(finder: &ServiceFinder<'_>, services: &mut Services) {
 fn add_peer(peers: &mut Vec<Peer>, peer: Peer) {
     let is_same = |known: &&mut Peer| (&known.name, &known.endpoint) == (&peer.name, &peer.endpoint);
     match peers.iter_mut().find(is_same) {
-        Some(known) => known.failure = known.failure.or(peer.failure),
+        Some(known) => {
+            known.failure = known.failure.or(peer.failure);
+            known.is_assumed &= peer.is_assumed;
+        }
         None => peers.push(peer),
     }
 }
 
 fn stated_link(finder: &ServiceFinder<'_>, services: &Services, fact: &Fact) -> Option<Link> {
-    let upstream = match &fact.detail {
+    let mut upstream = match &fact.detail {
         Detail::DependsOn(server) => entity_peer(services, server),
         Detail::Calls(call) => {
             let pid = call.server.as_ref().and_then(|server| server.pid);
@@ -163,6 +167,8 @@ fn stated_link(finder: &ServiceFinder<'_>, services: &Services, fact: &Fact) -> 
         }
         _ => return None,
     };
+    // The age of a setting is unknown.
+    upstream.is_assumed = fact.since == Timestamp::default();
     Some(Link {
         caller: entity_peer(services, &fact.entity),
         upstream,
@@ -192,6 +198,14 @@ fn process_peer(finder: &ServiceFinder<'_>, services: &Services, pid: u32) -> Op
         entity: Some(entity),
         ..Peer::default()
     })
+}
+
+impl ServiceFinder<'_> {
+    /// Returns the one of `services` behind a called address, or else the address. `pid` is that of its listener.
+    #[must_use]
+    pub fn peer_at(&self, services: &Services, pid: Option<u32>, endpoint: &Endpoint) -> Peer {
+        server_peer(self, services, pid, endpoint)
+    }
 }
 
 /// Returns the service behind a called address: the container that publishes it, its listener, or its former listener.

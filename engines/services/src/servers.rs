@@ -312,7 +312,9 @@ fn client_url(command: &[String], listen_flag: &str, listeners: &[Socket]) -> Op
     // The URL is in a file or the environment. By convention the client port is the lowest one.
     let usual = reachable(listeners).find(|address| address.port() == ETCD_PORT);
     let address = usual.or_else(|| reachable(listeners).next())?;
-    let has_certificate = ["cert-file", "cert", "tls-cert"].iter().any(|name| flag(command, name).is_some());
+    let has_certificate = ["cert-file", "cert", "tls-cert"]
+        .iter()
+        .any(|name| flag(command, name).is_some());
     Some(format!(
         "{}://{address}",
         if has_certificate { "https" } else { "http" }

@@ -54,6 +54,8 @@ pub struct Peer {
     pub endpoint: Option<Endpoint>,
     /// How the calls fail. `None` does not mean that they succeed.
     pub failure: Option<CallFailure>,
+    /// Whether the calls are only configured or declared, and have not been seen.
+    pub is_assumed: bool,
 }
 
 /// A process of a service that is no worker of another one.
@@ -184,6 +186,25 @@ impl Service {
     #[must_use]
     pub fn is_failing(&self) -> bool {
         self.problem.is_some()
+    }
+
+    /// Returns its problem in a few words, or else `affected`, `errors`, `ok`, `listening`, `stopped` or `running`.
+    ///
+    /// It is `ok` only if its work shows that.
+    #[must_use]
+    pub fn state(&self) -> String {
+        let state = match (&self.problem, &self.requests) {
+            (Some(step), _) if step.depth == 0 || step.condition.is_down => {
+                return step.condition.rule.replace('-', " ");
+            }
+            (Some(_), _) => "affected",
+            (_, Some(requests)) if requests.are_failing() => "errors",
+            (_, Some(requests)) if requests.are_succeeding() => "ok",
+            _ if !self.ports().is_empty() => "listening",
+            _ if self.processes.is_empty() => "stopped",
+            _ => "running",
+        };
+        state.to_owned()
     }
 
     /// Returns whether it runs or has failed, and is not just installed.

@@ -74,23 +74,6 @@ impl ListedService<'_> {
     pub(crate) fn is_failing(&self) -> Option<bool> {
         self.is_diagnosed.then(|| self.service.is_failing())
     }
-
-    /// Returns "ok" only if its work shows that.
-    pub(crate) fn state(&self) -> String {
-        let service = self.service;
-        let state = match (&service.problem, &service.requests) {
-            (Some(step), _) if step.depth == 0 || step.condition.is_down => {
-                return step.condition.rule.replace('-', " ");
-            }
-            (Some(_), _) => "affected",
-            (_, Some(requests)) if requests.are_failing() => "errors",
-            (_, Some(requests)) if requests.are_succeeding() => "ok",
-            _ if !service.ports().is_empty() => "listening",
-            _ if service.processes.is_empty() => "stopped",
-            _ => "running",
-        };
-        state.to_owned()
-    }
 }
 
 pub(crate) fn requests_per_minute(work: &Work) -> Option<u64> {

@@ -46,7 +46,7 @@ pub(crate) const SERVICES: &[Column] = &[
     Column::for_service("service", "service", Format::Name, "the service's name",
         |row| Some(row.service.name()).into()).width(15),
     Column::for_service("state", "state", Format::Name, "its problem, or affected, errors, ok, listening or running",
-        |row| Some(row.state()).into()),
+        |row| Some(row.service.state()).into()),
     Column::for_service("req/s", "requests_per_second", Format::Number, "its requests or tasks per second",
         |row| row.service.work.rate.map(|rate| rate.value).into()).service_shown_as(rate_text).filtered_as("rate"),
     Column::for_service("errors", "error_percent", Format::Percent, "the share of them that failed",
