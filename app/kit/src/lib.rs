@@ -42,6 +42,7 @@ pub use event::{Cursor, Focus, Outcome, PaneEvent, Refused, Scroll};
 pub use filter::FilterPrompt;
 pub use form::{Field, FieldKind, Form};
 pub use marks::Marks;
+pub use mention::mentioned_files;
 pub use pane::ResourcePane;
 pub use prompt::{Choice, InputError, Prompt};
 pub use row::{Column, Row, RowSource};

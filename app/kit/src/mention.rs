@@ -6,7 +6,8 @@ const MAX_FILES: usize = 8;
 /// Returns the words that look like files, the last one first, each with the line that the message gives for it.
 ///
 /// Only the paths leave the pane, since the rest of a message may have secrets.
-pub(crate) fn mentioned_files(message: &str) -> Vec<(String, Option<u64>)> {
+#[must_use]
+pub fn mentioned_files(message: &str) -> Vec<(String, Option<u64>)> {
     let is_separator = |letter: char| letter.is_whitespace() || letter.is_control() || "\"'`()[]<>,;=".contains(letter);
     let words = Vec::from_iter(message.split(is_separator).filter(|word| !word.is_empty()));
     let files = words

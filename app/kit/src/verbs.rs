@@ -359,41 +359,53 @@ impl<V: View> Context<V> {
         service: Option<&ServiceRef>,
         flags: &[String],
     ) -> Result<(), String> {
+        if matches!(service, Some(ServiceRef::Workload(_))) {
+            return Err("unavailable: qd manage changes only the services of this machine".to_owned());
+        }
         let support = match (self.verb_blocker("host", service), &self.verb_support) {
             (None, Some(support)) => support,
             (reason, _) => return Err(format!("unavailable: {}", reason.unwrap_or_default())),
         };
-        let mut argv = vec![(support.executable)()];
-        argv.extend(["manage", subcommand, "--pause"].map(str::to_owned));
-        argv.extend_from_slice(flags);
-        if let Some(service) = service {
-            let cluster = service.to_options().into_iter().filter(|(key, _)| key != "service");
-            argv.extend(cluster.map(|(key, value)| format!("--{key}={value}")));
-            argv.extend(["--".to_owned(), service.name().to_owned()]);
-        }
-        let mut spec = PaneSpec {
-            name: Some(format!("{subcommand} {name}")),
-            command: Some(argv),
-            on_exit: OnExit::Close,
-            ..PaneSpec::default()
-        };
-        // The editor shows the file's secrets. The command records the change itself.
-        let is_editor = subcommand == "edit";
-        if is_editor {
-            spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
-        }
-        let at = Coordinates {
-            width: Some(Measure::Percent(92)),
-            height: Some(Measure::Percent(if is_editor { 92 } else { 66 })),
-            ..Coordinates::default()
-        };
-        let request = OpenRequest {
-            spec,
-            spot: PanePosition::Floating { at, pinned: false },
-            follow: FocusPolicy::Yes,
-            until: None,
-        };
-        self.emit(PaneEvent::Do(Box::new(Action::Arrange(Arrange::Open(request)))));
+        let action = manage_action((support.executable)(), subcommand, name, service, flags);
+        self.emit(PaneEvent::Do(Box::new(action)));
         Ok(())
     }
+}
+
+/// Returns the action that runs `qd manage SUBCOMMAND FLAGS -- SERVICE` in a floating pane. `name` goes into its title.
+#[must_use]
+pub fn manage_action(
+    executable: String,
+    subcommand: &str,
+    name: &str,
+    service: Option<&ServiceRef>,
+    flags: &[String],
+) -> Action {
+    let mut argv = vec![executable];
+    argv.extend(["manage", subcommand, "--pause"].map(str::to_owned));
+    argv.extend_from_slice(flags);
+    if let Some(service) = service {
+        argv.extend(["--".to_owned(), service.name().to_owned()]);
+    }
+    let mut spec = PaneSpec {
+        name: Some(format!("{subcommand} {name}")),
+        command: Some(argv),
+        on_exit: OnExit::Close,
+        ..PaneSpec::default()
+    };
+    // An editor or a failed test shows the file's secrets. The command records the change itself.
+    spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
+    let is_editor = subcommand == "edit";
+    let at = Coordinates {
+        width: Some(Measure::Percent(92)),
+        height: Some(Measure::Percent(if is_editor { 92 } else { 66 })),
+        ..Coordinates::default()
+    };
+    let request = OpenRequest {
+        spec,
+        spot: PanePosition::Floating { at, pinned: false },
+        follow: FocusPolicy::Yes,
+        until: None,
+    };
+    Action::Arrange(Arrange::Open(request))
 }

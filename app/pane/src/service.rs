@@ -1,8 +1,9 @@
 //! The work that a front does in a session's server without a pane. Each function runs on a thread of its own.
 
-use std::{io, os::unix::net::UnixStream, path::Path};
+use std::{io, os::unix::net::UnixStream, path::Path, sync::Arc};
 
-use qd_core::Timestamp;
+use qd_bus::Outlet;
+use qd_core::{Record, Timestamp};
 use qd_recorder::Redaction;
 
 use crate::Refused;
@@ -22,6 +23,15 @@ crate::extension! {
         name: &'static str,
         /// Serves one command of the session's user, until either side closes the stream.
         serve: fn(UnixStream) -> io::Result<()>,
+    }
+}
+
+crate::extension! {
+    /// An observer of the effect of each `event:change` that a pane or command records for a service.
+    ChangeWatcher {
+        /// Starts to watch, and later publishes an `event:recovery` through the session's outlet. Unlike the other
+        /// functions here, it runs on the session's thread and must not block.
+        start: fn(&Record, &Arc<Outlet>),
     }
 }
 

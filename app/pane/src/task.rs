@@ -14,6 +14,8 @@ pub enum TaskEffect {
     Form(&'static str, &'static str),
     /// Runs a program that changes the machine, after the user has confirmed its command line.
     Change(Vec<String>),
+    /// Runs this subcommand of `qd manage` for a service, in a floating pane. The command asks before it changes anything.
+    Manage(&'static str, String),
 }
 
 /// Something that a user may want to do, with the words that find it.

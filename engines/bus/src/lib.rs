@@ -25,6 +25,9 @@ pub use crate::compat::{Inlet, schema};
 /// Capacity of each reader's queue, in records.
 const QUEUE_CAPACITY: usize = 10_000;
 
+/// A log may have lines that look like changes, at any rate.
+const MAX_SERVICE_EVENTS: usize = 16;
+
 /// The source name of the session's own records: notes, alerts and pane events.
 pub const SESSION: &str = "session";
 
@@ -99,6 +102,12 @@ fn merge_fields(schemas: &[Schema]) -> Schema {
     })
 }
 
+fn is_service_event(record: &Record) -> bool {
+    let is_listed =
+        matches!(record.get("event"), Some(qd_core::Value::Str(event)) if matches!(&**event, "change" | "recovery"));
+    is_listed && record.get("service").is_some()
+}
+
 /// The bus of one session.
 pub struct Bus {
     clock: Arc<dyn Clock>,
@@ -107,6 +116,8 @@ pub struct Bus {
     recorder: RwLock<Option<Arc<Recorder>>>,
     alerts: Mutex<Vec<Alert>>,
     inlets: Mutex<BTreeMap<String, Arc<dyn inlet::Inlet>>>,
+    /// The changes and recoveries of services that the session has yet to take.
+    service_events: Mutex<Vec<Record>>,
     /// The names of panes that have not started yet.
     suspended: tokio::sync::watch::Sender<BTreeSet<String>>,
 }
@@ -122,8 +133,15 @@ impl Bus {
             recorder: RwLock::default(),
             alerts: Mutex::default(),
             inlets: Mutex::default(),
+            service_events: Mutex::default(),
             suspended: tokio::sync::watch::Sender::default(),
         })
+    }
+
+    /// Returns the records of a service's `change` or `recovery` that any pane has published since the last call.
+    #[must_use]
+    pub fn take_service_events(&self) -> Vec<Record> {
+        std::mem::take(&mut self.service_events.lock())
     }
 
     /// Returns the session's clock.
@@ -269,6 +287,13 @@ impl Outlet {
             }
             if let Some(recorder) = &recorder {
                 recorder.record(record.clone());
+            }
+            if is_service_event(&record) {
+                let mut events = self.bus.service_events.lock();
+                if events.len() < MAX_SERVICE_EVENTS {
+                    events.push(record.clone());
+                    needs_wake = true;
+                }
             }
             self.channel.offer(record);
         }

@@ -31,7 +31,7 @@ pub use crate::{
     exits::{exit_error, exit_reason, exit_warning, is_exception, is_exit_notice, since_ready},
     meaning::{Meaning, SETTING_PLACEHOLDER, StateChange, Tag},
     message::Marker,
-    program::{LimitSetting, Program, ProgramKind, Role},
+    program::{LimitSetting, Program, ProgramKind, Role, VolatileData},
     proxies::{named_request, own_words},
     targets::failed_peer,
     trust::{StickyDirectories, find_untrusted_part},

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use crate::{
     error::ParseError,
     message::{Example, Marker, Message, Scope},
-    program::{LimitSetting, ProcessName, Program, ProgramKind, Role},
+    program::{LimitSetting, ProcessName, Program, ProgramKind, Role, VolatileData},
     syntax::{self, Node},
 };
 
@@ -166,7 +166,22 @@ fn add_setting(program: &mut Program, node: &mut Node, file: &Arc<Path>) -> Resu
             .messages
             .push(Message::new(node, &values, file)?.with_meaning(node)?),
         "client" => program.client_marks.push(Message::new(node, &values, file)?),
-        "test" => program.test_command = values,
+        "test" => {
+            let options = node.take_property("options").unwrap_or_default();
+            program.test_options = options.split_whitespace().map(str::to_owned).collect();
+            program.test_command = values;
+        }
+        "reload-signal" => {
+            let signals = ["HUP", "USR1", "USR2"].map(|name| (name, name));
+            program.reload_signal = Some(node.choose("signal", &values.join(" "), &signals)?);
+        }
+        "volatile" => {
+            program.volatile = Some(VolatileData {
+                description: values.join(" "),
+                when: node.take_property("when"),
+                unless: node.take_property("unless"),
+            });
+        }
         "apply" => {
             let ways = [("reload", true), ("restart", false)];
             program.can_reload = node.choose("way to apply a change", &values.join(" "), &ways)?;

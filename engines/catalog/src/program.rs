@@ -138,6 +138,18 @@ pub struct LimitSetting {
     pub commands: Vec<String>,
 }
 
+/// The data that a program keeps only in memory, and so loses at a restart.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct VolatileData {
+    /// The words that follow "loses", such as `all its keys`.
+    pub description: String,
+    /// The setting, with its value, without which the data is stored.
+    pub when: Option<String>,
+    /// The setting, with its value, that stores the data all the same.
+    pub unless: Option<String>,
+}
+
 /// A program of the catalogue. In each list, the entries of users' files come first.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
@@ -164,8 +176,14 @@ pub struct Program {
     pub data_directories: Vec<String>,
     /// The absolute paths of the directories in which its work waits as files.
     pub spools: Vec<String>,
-    /// The words of the command that tests its configuration, or none. It is shown to the user, and never run.
+    /// The words of the command that tests its configuration, or none. It runs only at the user's request.
     pub test_command: Vec<String>,
+    /// The options with a value that the test needs if the server has them, such as that of its configuration file.
+    pub test_options: Vec<String>,
+    /// The name, without `SIG`, of the signal on which its main process reads its configuration again.
+    pub reload_signal: Option<&'static str>,
+    /// The data that a restart loses.
+    pub volatile: Option<VolatileData>,
     /// Whether `systemctl reload` applies a changed configuration. Otherwise it needs a restart.
     pub can_reload: bool,
     /// The settings that limit its concurrency.
@@ -257,7 +275,10 @@ impl Program {
         }
         if !later.test_command.is_empty() {
             self.test_command = later.test_command;
+            self.test_options = later.test_options;
         }
+        self.reload_signal = later.reload_signal.or(self.reload_signal);
+        self.volatile = later.volatile.or(self.volatile.take());
         self.can_reload |= later.can_reload;
         self.is_user_defined |= later.is_user_defined;
     }

@@ -55,7 +55,14 @@ fn correct_detail(detail: &mut Detail, offset: i64) {
         }
         Detail::Note(text) => correct_text(text, offset),
         Detail::Lifecycle(it) => correct(it.started_at.iter_mut().chain(&mut it.ended_at), offset),
-        Detail::Serves(requests) => correct([&mut requests.last_success], offset),
+        Detail::Serves(requests) => {
+            correct([&mut requests.last_success], offset);
+            let recent = &mut requests.recent;
+            correct((!recent.counts.is_empty()).then_some(&mut recent.start), offset);
+            for route in &mut recent.failed_routes {
+                correct([&mut route.last_failure, &mut route.last_success], offset);
+            }
+        }
         Detail::Symptom(symptom) => {
             correct(&mut symptom.since, offset);
             for span in &mut symptom.requests {

@@ -28,7 +28,10 @@ pub mod work;
 pub use condition::{Basis, Condition, Link, Role};
 pub use coverage::{Assessment, Coverage, Gap, Verdict, Visibility};
 pub use entity::{Entity, EntityKind, ProcessName};
-pub use fact::{Change, Detail, ErrorSource, Fact, LoggedErrors, Quote, RequestSource, Requests, Window};
+pub use fact::{
+    Change, Detail, ErrorSource, Fact, FailedRoute, LoggedErrors, Quote, RecentRequests, RequestSource, Requests,
+    Window,
+};
 pub use incident::{Incident, IncidentFinding, IncidentTracker, TrackedFinding};
 pub use lifecycle::{Lifecycle, Outage, OutageKind, Purpose, RunResult, RunState};
 pub use network::{Address, Call, CallFailure, Clients, Endpoint, LISTENERS_AREA, Listener, ListenerState};

@@ -2,6 +2,7 @@
 //! [`incidents`], and [`export`]. All I/O on the recording is returned as work for other threads.
 
 mod board;
+mod changes;
 mod clock;
 mod export;
 mod incident_log;

@@ -402,7 +402,11 @@ impl Session {
         let (settings, chrome) = (&self.settings, &mut self.chrome);
         timeout.limit_to(self.records.evaluate_rules(now, &mut self.clients, settings, chrome));
         let (model, panes, clients) = (&self.model, &self.panes, &mut self.clients);
-        timeout.limit_to(self.records.follow_incidents(now, model, panes, clients, settings, chrome));
+        timeout.limit_to(
+            self.records
+                .follow_incidents(now, model, panes, clients, settings, chrome),
+        );
+        self.records.follow_changes(clients, settings, chrome);
         timeout.limit_to(chrome.tour_due(now, self.clients.has_attached(), settings.keymap(), settings.fronts()));
         self.serve_plugins(&mut timeout);
         if self.event_loop.is_running()

@@ -42,10 +42,12 @@ impl Session {
                 let pane = self.model.focused().filter(|id| !self.is_rewound(*id));
                 let mut palette = Palette::new(pane, &self.model, &mut self.panes, &self.settings, &self.chrome);
                 if !self.settings.is_replay() {
-                    self.in_background(palette.start_scan(self.settings.fronts()), |session, result| {
-                        session.chrome.log_failure(result);
-                        session.chrome.touch();
-                    });
+                    for scan in palette.start_scan(self.settings.fronts()) {
+                        self.in_background(scan, |session, result| {
+                            session.chrome.log_failure(result);
+                            session.chrome.touch();
+                        });
+                    }
                 }
                 Purpose::Palette.with(palette)
             }

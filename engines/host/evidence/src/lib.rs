@@ -26,6 +26,7 @@ pub use qd_services::settings::{configured_server, declared_services};
 use crate::worker::{Input, Placement, Worker};
 pub use crate::{
     classify::classify,
+    containers::{ContainerList, parse_container, read_containers},
     inventory::postmortem::{ServerClue, cron_jobs, logged_program, logged_server, postmortem, presumed_server},
     inventory::services::{ServiceSettings, service_settings},
     logs::lookup::{FoundLog, LogEntry, LoggedRequest, find_logs, journal_tail},

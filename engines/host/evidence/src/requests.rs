@@ -4,11 +4,12 @@ use std::{
     collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::LazyLock,
+    time::Duration,
 };
 
 use aho_corasick::AhoCorasick;
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{RequestSource, Requests};
+use qd_diagnosis::{FailedRoute, RecentRequests, RequestSource, Requests};
 use qd_host_model::{evidence::ERROR_WINDOW, with_fields};
 use qd_logs_entry::ScannedEntry;
 
@@ -19,6 +20,10 @@ use crate::{
 };
 
 const MAX_ROUTES: usize = 32;
+/// The facts are restated at least every ten seconds, so a reader of all of them misses no second.
+const RECENT_SECONDS: i64 = 15;
+/// A route's failures are remembered for about as long as a repair takes.
+const FAILED_ROUTE_RETENTION: Duration = Duration::from_secs(900);
 /// This many failures are a series, and not chance.
 const MIN_SERIES: u32 = 5;
 /// Some clients always leave early. From this ratio to the successes, they leave because they wait too long.
@@ -183,6 +188,7 @@ pub(crate) struct RequestTally {
     source: Option<RequestSource>,
     last_success: Timestamp,
     streaks: BTreeMap<u64, FailureStreak>,
+    failed_routes: BTreeMap<u64, FailedRoute>,
 }
 
 impl RequestTally {
@@ -219,6 +225,9 @@ impl RequestTally {
                 self.succeeded.add(event);
                 self.last_success = event.time;
                 self.streaks.remove(&request.route);
+                if let Some(route) = self.failed_routes.get_mut(&request.route) {
+                    route.last_success = event.time;
+                }
             }
             499 => self.abandoned.add(event),
             // The last two reject a client's method and protocol version.
@@ -231,6 +240,14 @@ impl RequestTally {
     }
 
     fn extend_streak(&mut self, route: u64, time: Timestamp) {
+        if self.failed_routes.len() >= MAX_ROUTES && !self.failed_routes.contains_key(&route) {
+            let rarest = self.failed_routes.iter().min_by_key(|(_, known)| known.failures);
+            let rarest = rarest.map(|(hash, _)| *hash);
+            self.failed_routes.retain(|hash, _| Some(*hash) != rarest);
+        }
+        let failed = self.failed_routes.entry(route).or_default();
+        failed.failures = failed.failures.saturating_add(1);
+        failed.last_failure = time;
         if self.streaks.len() < MAX_ROUTES || self.streaks.contains_key(&route) {
             let streak = self.streaks.entry(route).or_default();
             if time.since(streak.last).as_secs_f64().round() >= 1.0 {
@@ -250,6 +267,25 @@ impl RequestTally {
             counts.expire(now);
         }
         self.streaks.retain(|_, streak| now.since(streak.last) < ERROR_WINDOW);
+        self.failed_routes
+            .retain(|_, route| now.since(route.last_failure) < FAILED_ROUTE_RETENTION);
+    }
+
+    fn recent(&self) -> RecentRequests {
+        let all = [&self.succeeded, &self.failed, &self.failure_messages];
+        let Some(last) = all.iter().filter_map(|counts| counts.last_second()).max() else {
+            return RecentRequests::default();
+        };
+        let first = last - RECENT_SECONDS + 1;
+        let counts_in = |second| {
+            let failed = self.failed.count_in(second).max(self.failure_messages.count_in(second));
+            [self.succeeded.count_in(second), failed]
+        };
+        with_fields!(RecentRequests {
+            start: Timestamp(first * 1_000_000_000),
+            counts: (first..=last).map(counts_in).collect(),
+            failed_routes: self.failed_routes.values().cloned().collect(),
+        })
     }
 
     fn counts(&self) -> impl Iterator<Item = &Counts> {
@@ -300,6 +336,7 @@ impl RequestTally {
             has_failing_route: self.streaks.values().any(|streak| streak.length >= MIN_SERIES),
             uncounted_errors: self.other_errors.total_from(0).round() as u64,
             source,
+            recent: self.recent(),
         }))
     }
 }
@@ -340,6 +377,21 @@ mod tests {
             (found.failed_percent(), found.source),
             (Some(75.0), RequestSource::OwnLog)
         );
+    }
+
+    #[test]
+    fn the_last_seconds_and_the_failed_routes_are_listed() {
+        let found = totals(20, |second| {
+            let status = if second < 19 { 502 } else { 200 };
+            line("a.test", "/", 200, "curl") + &line("a.test", "/pay", status, "curl")
+        });
+        let recent = found.unwrap().recent;
+        assert_eq!(recent.start, Timestamp(6_000_000_000));
+        assert_eq!(recent.counts[12..], [[1, 1], [2, 0], [2, 0]]);
+        let [route] = &recent.failed_routes[..] else {
+            panic!("{recent:?}")
+        };
+        assert_eq!((route.failures, route.last_success), (18, Timestamp(20_000_000_000)));
     }
 
     #[test]

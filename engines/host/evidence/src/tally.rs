@@ -89,6 +89,14 @@ impl Counts {
         self.0.keys().next().copied()
     }
 
+    pub(crate) fn last_second(&self) -> Option<i64> {
+        self.0.keys().next_back().copied()
+    }
+
+    pub(crate) fn count_in(&self, second: i64) -> u32 {
+        self.0.get(&second).map_or(0, |count| count.round() as u32)
+    }
+
     pub(crate) fn total_from(&self, second: i64) -> f64 {
         self.0.range(second..).map(|(_, count)| count).sum()
     }

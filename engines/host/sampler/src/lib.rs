@@ -258,7 +258,7 @@ impl Sampler {
         self.processes.wait(deadline);
         self.filesystems.wait(deadline);
         self.descriptors.wait(deadline);
-        self.units.wait(deadline);
+        self.units.wait_for_query(deadline);
     }
 }
 

@@ -165,6 +165,12 @@ pub(super) fn task(task: Task, fronts: Fronts) -> Option<Entry> {
             },
             Strictness::WholePhrase,
         ),
+        TaskEffect::Manage(subcommand, name) => {
+            let service = qd_kit::service::ServiceRef::Local(name.clone());
+            let (program, name) = (qd_pane::executable(), escape_line(&name));
+            let action = qd_kit::verbs::manage_action(program, subcommand, &name, Some(&service), &[]);
+            (Choice::Action(action), Strictness::WholePhrase)
+        }
         _ => return None,
     };
     let row = item(format!("task {title}"), title, escape_line(&task.detail));

@@ -5,6 +5,7 @@ mod entries;
 mod rank;
 
 use std::{
+    collections::HashSet,
     path::PathBuf,
     sync::mpsc::{Receiver, TryRecvError, channel},
 };
@@ -113,16 +114,21 @@ impl Palette {
         }
     }
 
-    /// Returns background work that looks for this machine's entries. They appear with the next draw after it.
-    pub(crate) fn start_scan(&mut self, fronts: Fronts) -> impl FnOnce() -> Result<()> + use<> {
+    /// Returns background work that looks for this machine's entries, one piece for each finder, so that a slow one
+    /// delays no other. The entries appear with the next draw after it.
+    pub(crate) fn start_scan(&mut self, fronts: Fronts) -> Vec<impl FnOnce() -> Result<()> + use<>> {
         let (sender, receiver) = channel();
         self.scan = Some(receiver);
-        move || {
-            let tasks = fronts.extensions::<TaskFinder>().flat_map(|finder| (finder.find)());
-            // The palette may have been closed.
-            let _ = sender.send(tasks.filter_map(|task| entries::task(task, fronts)).collect());
-            Ok(())
-        }
+        let work = |finder: &TaskFinder| {
+            let (find, sender) = (finder.find, sender.clone());
+            move || {
+                let found = find().into_iter().filter_map(|task| entries::task(task, fronts));
+                // The palette may have been closed.
+                let _ = sender.send(found.collect());
+                Ok(())
+            }
+        };
+        fronts.extensions::<TaskFinder>().map(work).collect()
     }
 
     /// Returns the ID and the effect of the selected entry.
@@ -167,15 +173,21 @@ impl Palette {
         });
     }
 
-    /// Adds the scan's entries if it has just ended, and returns whether it has.
+    /// Adds the entries of the finders that have just returned, and returns whether any has.
     fn receive_scan(&mut self) -> bool {
-        match self.scan.as_ref().map(Receiver::try_recv) {
-            None | Some(Err(TryRecvError::Empty)) => false,
-            Some(found) => {
-                self.add(found.unwrap_or_default());
-                self.scan = None;
-                true
+        let mut has_news = false;
+        loop {
+            match self.scan.as_ref().map(Receiver::try_recv) {
+                None | Some(Err(TryRecvError::Empty)) => return has_news,
+                Some(Err(TryRecvError::Disconnected)) => self.scan = None,
+                Some(Ok(mut found)) => {
+                    // A quick and a thorough finder may list the same task.
+                    let known = HashSet::<&str>::from_iter(self.entries.iter().map(|entry| entry.item.id.as_str()));
+                    found.retain(|entry| !known.contains(entry.item.id.as_str()));
+                    self.add(found);
+                }
             }
+            has_news = true;
         }
     }
 

@@ -158,6 +158,49 @@ impl ContainerCollector {
     }
 }
 
+/// The containers of this machine, read once.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ContainerList {
+    /// Those of the runtimes that responded, also the stopped ones.
+    pub containers: Vec<Arc<Container>>,
+    /// The commands, such as `docker`, of the runtimes that refuse this user.
+    pub denied_clients: Vec<&'static str>,
+    /// The reasons why some are missing.
+    pub notices: Vec<String>,
+}
+
+/// Reads the containers of the runtimes that are in use. It blocks, for seconds if one of them hangs.
+#[must_use]
+pub fn read_containers(sample: &Arc<Sample>) -> ContainerList {
+    /// Each round inspects containers for a limited time.
+    const MAX_ROUNDS: usize = 32;
+    let input = Input {
+        sample: Arc::clone(sample),
+        previous: None,
+        details: Arc::default(),
+        logs: Vec::new(),
+    };
+    let (mut collector, mut list) = (ContainerCollector::default(), ContainerList::default());
+    for _ in 0..MAX_ROUNDS {
+        list.notices.clear();
+        list.containers = collector.collect(&input, &mut list.notices).containers;
+        if collector.sources.iter().all(Source::is_complete) {
+            break;
+        }
+    }
+    let is_denied = |source: &&Source| matches!(&source.error, Some(RuntimeError::Io(error)) if error.kind() == ErrorKind::PermissionDenied);
+    let denied = collector.sources.iter().filter(is_denied);
+    list.denied_clients = denied.map(|source| source.client.runtime.command()).collect();
+    list
+}
+
+/// Parses one element of the output of `docker inspect`. `client` is the command that printed it.
+#[must_use]
+pub fn parse_container(inspected: &serde_json::Value, client: &'static str) -> Option<Container> {
+    parse::container(inspected, client)
+}
+
 fn coverage_fact(mut coverage: Coverage) -> Fact {
     coverage.area = "containers".to_owned();
     Fact::new(Entity::default(), Timestamp(0), Detail::Coverage(coverage))

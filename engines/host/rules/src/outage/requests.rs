@@ -11,6 +11,8 @@ use crate::observation::Context;
 
 /// History stores every replacement of a fact.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// While requests fail, a user may be waiting to see whether a change has helped.
+const FAILING_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 /// A success that is this much later than the start of errors shows that they did not stop the service.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
 
@@ -41,7 +43,12 @@ impl RequestFacts {
         for log in &context.evidence.logs {
             let Some(requests) = &log.requests else { continue };
             let key = (log.label.clone(), log.program.clone(), log.container.clone());
-            let is_fresh = |it: &Arc<Fact>| (it.since..it.since.after(REFRESH_INTERVAL)).contains(&now);
+            let interval = if requests.are_failing() {
+                FAILING_REFRESH_INTERVAL
+            } else {
+                REFRESH_INTERVAL
+            };
+            let is_fresh = |it: &Arc<Fact>| (it.since..it.since.after(interval)).contains(&now);
             let known = earlier
                 .remove(&key)
                 .filter(|it| is_fresh(it) && is_equivalent(it, requests, symptoms));

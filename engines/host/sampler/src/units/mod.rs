@@ -69,6 +69,14 @@ impl UnitTable {
         self.worker.wait(deadline);
     }
 
+    /// Waits for a running query, however slow. On a machine under load, systemd needs seconds.
+    pub(crate) fn wait_for_query(&self, deadline: Instant) {
+        self.wait(deadline);
+        while self.worker.running_for(()).is_some() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     /// Fills in the units of a sample that has its cgroups.
     pub(crate) fn read(&mut self, cx: &Context, processes: &ProcessTable, sample: &mut Sample) {
         self.start_query(cx, processes, sample.uptime);
