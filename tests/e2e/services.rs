@@ -119,7 +119,7 @@ fn a_log_with_errors_beside_its_successes_gives_no_share() {
     let house = House::new();
     let _app = App::start(&house, "cashbook", "the ledger is out of balance");
     let host = host_row(&house, "service:cashbook");
-    assert!(host["requests_per_minute"].as_u64() >= Some(10), "{host}");
+    assert!(host["requests_per_second"].as_f64() >= Some(10.0 / 60.0), "{host}");
     assert_ne!(host["state"], "ok");
     let traffic = traffic_row(&house, "service:cashbook");
     assert!(traffic["requests"].as_u64() > Some(0), "{traffic}");

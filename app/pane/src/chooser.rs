@@ -113,7 +113,7 @@ impl Chooser {
             Launch::Configured if self.is_sample() => "Sample",
             Launch::Configured if self.sender.is_none() => "Already open",
             Launch::Configured => "From the layout",
-            _ => "Something else",
+            _ => "Manual setup",
         }
     }
 
@@ -135,7 +135,7 @@ impl Chooser {
         let fields = template.iter().flat_map(|template| template.fields);
         let fields = Vec::from_iter(fields.map(|field| (field.name, field.help)));
         let contents = (self.kind.choice.contents)(target);
-        for (heading, entries) in [("IT ASKS FOR", &fields[..]), ("IT SHOWS", contents)] {
+        for (heading, entries) in [("SETTINGS", &fields[..]), ("VIEWS AND KEYS", contents)] {
             if !entries.is_empty() {
                 lines.extend([Line::new(), line(heading, Role::TextInfo)]);
             }

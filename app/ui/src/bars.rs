@@ -72,9 +72,6 @@ pub struct TabBar<'a> {
 /// The name widths to try, widest first, before tabs are hidden.
 const NAME_WIDTHS: [usize; 4] = [32, 20, 14, 9];
 
-/// A narrower bar has only arrows for its hidden tabs.
-const MIN_COLUMNS_FOR_COUNTS: u16 = 60;
-
 /// A tab with the mark that [`TabItem`] has no field for.
 struct MarkedTab<'a> {
     item: &'a TabItem,
@@ -166,10 +163,6 @@ impl TabBar<'_> {
             item,
             has_incident: incidents.contains(&item.index),
         }));
-        let overflow = Overflow {
-            has_counts: area.w >= MIN_COLUMNS_FOR_COUNTS,
-            theme,
-        };
         let active = tabs.iter().position(|t| t.active).unwrap_or(0);
         let need: usize = tabs.get(active).map_or(0, |t| t.cols(9, theme));
         let mut pen = Pen::new(frame, theme, area, area.y);
@@ -187,10 +180,11 @@ impl TabBar<'_> {
             });
             pen.put(" ", theme.style(Role::BarBackground));
         }
-        let plan = Plan::new(&tabs, active, pen.room().into(), &overflow);
+        let plan = Plan::new(&tabs, active, pen.room().into(), theme);
         let dim = theme.style(Role::TabInactive);
         if let Some(hidden) = plan.range.start.checked_sub(1).filter(|_| pen.room() >= 5) {
-            let rect = pen.put(&overflow.left(&tabs[..=hidden]), overflow.style(&tabs[..=hidden]));
+            let (text, role) = arrow(Side::Left, &tabs[..=hidden], theme);
+            let rect = pen.put(&text, theme.style(role));
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(hidden),
@@ -205,8 +199,8 @@ impl TabBar<'_> {
             });
         }
         if plan.range.end < self.tabs.len() {
-            let hidden = &tabs[plan.range.end..];
-            let rect = pen.put(&overflow.right(hidden), overflow.style(hidden));
+            let (text, role) = arrow(Side::Right, &tabs[plan.range.end..], theme);
+            let rect = pen.put(&text, theme.style(role));
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(plan.range.end),
@@ -229,40 +223,22 @@ impl TabBar<'_> {
     }
 }
 
-/// The labels that stand for the tabs that do not fit, such as `3 more ›`.
-struct Overflow<'a> {
-    has_counts: bool,
-    theme: &'a ResolvedTheme,
+/// The end of the bar at which tabs are hidden.
+#[derive(Clone, Copy)]
+enum Side {
+    Left,
+    Right,
 }
 
-impl Overflow<'_> {
-    fn count(&self, hidden: &[MarkedTab<'_>]) -> String {
-        if !self.has_counts {
-            String::new()
-        } else if hidden.iter().any(|tab| tab.has_incident) {
-            format!(" {} more {} ", hidden.len(), self.theme.marks().failed)
-        } else {
-            format!(" {} more ", hidden.len())
-        }
-    }
-
-    fn left(&self, hidden: &[MarkedTab<'_>]) -> String {
-        match hidden {
-            [] => String::new(),
-            _ => format!("{}{}", self.theme.marks().more_left, self.count(hidden)),
-        }
-    }
-
-    fn right(&self, hidden: &[MarkedTab<'_>]) -> String {
-        match hidden {
-            [] => String::new(),
-            _ => format!("{}{}", self.count(hidden), self.theme.marks().more_right),
-        }
-    }
-
-    fn style(&self, hidden: &[MarkedTab<'_>]) -> Style {
-        let has_incident = hidden.iter().any(|tab| tab.has_incident);
-        self.theme.style(if has_incident { Role::TabBell } else { Role::TabInactive })
+/// Returns the arrow that stands for hidden tabs. The mark of an incident in one of them is on its outer side.
+fn arrow(side: Side, hidden: &[MarkedTab<'_>], theme: &ResolvedTheme) -> (String, Role) {
+    let marks = theme.marks();
+    match (side, hidden.iter().any(|tab| tab.has_incident)) {
+        _ if hidden.is_empty() => (String::new(), Role::TabInactive),
+        (Side::Left, false) => (marks.more_left.to_owned(), Role::TabInactive),
+        (Side::Right, false) => (marks.more_right.to_owned(), Role::TabInactive),
+        (Side::Left, true) => (format!("{} {}", marks.failed, marks.more_left), Role::TabBell),
+        (Side::Right, true) => (format!("{} {}", marks.more_right, marks.failed), Role::TabBell),
     }
 }
 
@@ -273,8 +249,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(tabs: &[MarkedTab<'_>], active: usize, room: usize, overflow: &Overflow<'_>) -> Self {
-        let theme = overflow.theme;
+    fn new(tabs: &[MarkedTab<'_>], active: usize, room: usize, theme: &ResolvedTheme) -> Self {
         for name in NAME_WIDTHS {
             if tabs.iter().map(|t| t.cols(name, theme)).sum::<usize>() <= room {
                 return Self {
@@ -288,7 +263,11 @@ impl Plan {
         let cols = |i: usize| tabs.get(i).map_or(0, |t| t.cols(narrow, theme));
         let (mut start, mut end) = (active, (active + 1).min(tabs.len()));
         let mut used = cols(active);
-        let arrows = |start: usize, end: usize| width(&overflow.left(&tabs[..start])) + width(&overflow.right(&tabs[end..]));
+        let arrows = |start: usize, end: usize| {
+            let (left, _) = arrow(Side::Left, &tabs[..start], theme);
+            let (right, _) = arrow(Side::Right, &tabs[end..], theme);
+            width(&left) + width(&right)
+        };
         loop {
             let mut grown = false;
             if end < tabs.len() && used + cols(end) + arrows(start, end + 1) <= room {
@@ -520,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hidden_tabs_are_counted_and_their_incidents_marked() {
+    fn incidents_are_marked_on_shown_and_hidden_tabs() {
         let theme = ResolvedTheme::new(
             &crate::Theme::builtin("mono").unwrap(),
             qd_frame::ColorDepth::Mono,
@@ -541,7 +520,7 @@ mod tests {
         bar.draw_with_incidents(&[1, 6], &mut frame, Rect::new(0, 0, 60, 1), &theme);
         assert_eq!(
             frame.to_text().trim_end(),
-            "‹ 3 more ✗  4 service  5 service  6 service ✗  3 more ›"
+            "✗ ‹ 4 service  5 service  6 service ✗  7 service ›"
         );
     }
 

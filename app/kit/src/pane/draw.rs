@@ -28,6 +28,8 @@ const MIN_SPLIT_HEIGHT: u16 = 10;
 const ALWAYS_CHART_HEIGHT: u16 = 16;
 const MIN_CHART_HEIGHT: u16 = 5;
 const MAX_CHART_HEIGHT: u16 = 10;
+/// The height to which charts grow into rows that would otherwise stay blank.
+const MAX_GROWN_CHART_HEIGHT: u16 = 20;
 /// The rows that a [`crate::Tab::table_first`] tab gives to its overview before it has charts.
 const MIN_OVERVIEW_HEIGHT: u16 = 9;
 const MIN_CHART_WIDTH: u16 = 30;
@@ -254,16 +256,17 @@ impl<V: View> ResourcePane<V> {
         let overview_height = to_u16(overview.len());
         let table_height = wanted.min(rest - overview_height);
         let spare = (rest - table_height - overview_height).saturating_sub(1);
+        let follows = self.view.tabs()[self.cx.main_tab].follows;
+        // A stream soon needs the spare rows itself.
+        let max_height = if follows { MAX_CHART_HEIGHT } else { MAX_GROWN_CHART_HEIGHT };
         let chart_height = if chart_height == 0 {
             0
         } else {
-            (chart_height + spare)
-                .min(chart_height.max(area.h / 2))
-                .min(MAX_CHART_HEIGHT)
+            (chart_height + spare).min(chart_height.max(area.h / 2)).min(max_height)
         };
         // Charts stay close to their table, unless each new row of a stream would move them.
         let mut area = area;
-        if chart_height > 0 && !self.view.tabs()[self.cx.main_tab].follows {
+        if chart_height > 0 && !follows {
             area.h = area.h.min(table_height + overview_height + 1 + chart_height);
         }
         let table = if overview.is_empty() {

@@ -45,7 +45,7 @@ impl CopyMode {
             }
         }
         match self.count {
-            Some(MatchCount::AtLeast(n)) => out.push_str(&format!(" {n}+")),
+            Some(MatchCount::AtLeast(n)) => out.push_str(&format!(" {n} or more")),
             Some(MatchCount::Exact(n)) => out.push_str(&format!(" {n}")),
             None => {}
         }

@@ -64,6 +64,9 @@ pub(super) struct Entry {
     /// Since when no pane has reported it. A new server starts that wait anew.
     #[serde(skip)]
     unreported_since: Option<(Instant, Timestamp)>,
+    /// When another engine last took it up.
+    #[serde(skip)]
+    rediscovered_at: Option<Instant>,
 }
 
 fn add_alias(aliases: &mut Vec<String>, alias: &str) {
@@ -74,9 +77,11 @@ fn add_alias(aliases: &mut Vec<String>, alias: &str) {
 
 impl Entry {
     /// Returns whether an incident with an unknown ID is this outage. `list` has all incidents of its engine.
-    fn is_continued_by(&self, incident: &Incident, list: &[Incident]) -> bool {
-        // An engine that lists both has decided that they differ.
-        let is_listed_apart = list.iter().any(|other| self.engine_ids.contains(&other.id));
+    fn is_continued_by(&self, incident: &Incident, list: &[Incident], now: Instant) -> bool {
+        // An engine that lists both has decided that they differ. One that is new to the outage has not seen its
+        // start, and may list a cause and its victim apart.
+        let is_rediscovering = self.rediscovered_at.is_some_and(|at| now < at + REDISCOVERY_TIME);
+        let is_listed_apart = !is_rediscovering && list.iter().any(|other| self.engine_ids.contains(&other.id));
         let may_continue = match self.end {
             None => true,
             Some((Outcome::Unknown, at)) => incident.began_earlier || incident.since <= at,
@@ -107,7 +112,12 @@ impl Entry {
             .flat_map(|(pane, list)| list.iter().map(move |incident| (*pane, incident)));
         let own = all.filter(|(_, incident)| self.engine_ids.contains(&incident.id));
         let (open, ended): (Vec<_>, Vec<_>) = own.partition(|(_, incident)| incident.ended.is_none());
-        if let Some((_, incident)) = open.first() {
+        // Of several reports, the one of the same service keeps `go-to-incident` going to the same tab.
+        let known_name = self.service.as_ref().map(|(name, _)| name);
+        let same_service = open
+            .iter()
+            .find(|(_, incident)| incident.service.as_ref().map(|service| &service.name) == known_name);
+        if let Some((_, incident)) = same_service.or(open.first()) {
             self.describe_as(incident);
             self.panes = open.iter().map(|(pane, _)| *pane).collect();
             self.unreported_since = None;
@@ -151,7 +161,7 @@ impl IncidentLog {
     pub(super) fn update(&mut self, lists: &[PaneIncidents], now: (Instant, Timestamp)) -> Vec<(Transition, Entry)> {
         let known_count = self.entries.len();
         for (_, list) in lists {
-            list.iter().for_each(|incident| self.identify(incident, list));
+            list.iter().for_each(|incident| self.identify(incident, list, now.0));
         }
         let mut changes = Vec::new();
         for (index, entry) in self.entries.iter_mut().enumerate() {
@@ -166,12 +176,13 @@ impl IncidentLog {
     }
 
     /// Links an incident with an unknown ID to the entry that it continues, or adds an entry if it is a new outage.
-    fn identify(&mut self, incident: &Incident, list: &[Incident]) {
+    fn identify(&mut self, incident: &Incident, list: &[Incident], now: Instant) {
         if self.entries.iter().any(|entry| entry.engine_ids.contains(&incident.id)) {
             return;
         }
         let mut newest_first = self.entries.iter_mut().rev();
-        if let Some(entry) = newest_first.find(|entry| entry.is_continued_by(incident, list)) {
+        if let Some(entry) = newest_first.find(|entry| entry.is_continued_by(incident, list, now)) {
+            entry.rediscovered_at = Some(now);
             add_alias(&mut entry.engine_ids, &incident.id);
         } else if incident.is_outage && incident.ended.is_none() {
             let mut entry = Entry {
@@ -253,6 +264,17 @@ mod tests {
         fixture.check(9, &[&found], &[(Transition::Began, "c")]);
         assert_eq!(fixture.log.due(), None);
         fixture.check(20, &[&found.map(ended)], &[(RECOVERED, "a"), (RECOVERED, "c")]);
+    }
+
+    #[test]
+    fn a_new_engine_that_splits_an_outage_begins_none() {
+        let mut fixture = Fixture::new();
+        fixture.check(0, &[&[outage("a", "shop nginx mail")]], &[(Transition::Began, "a")]);
+        let (shop, nginx) = (outage("b", "shop"), outage("c", "nginx"));
+        fixture.check(5, &[std::slice::from_ref(&shop)], &[]);
+        fixture.check(6, &[&[shop.clone(), nginx.clone()]], &[]);
+        let later = [shop, nginx, outage("d", "mail")];
+        fixture.check(100, &[&later], &[(Transition::Began, "d")]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::{
     Records,
     incident_log::{Entry, IncidentLog, Outcome, PaneIncidents, Transition},
     redaction,
+    time::WIDE_COLUMNS,
 };
 use crate::{
     chrome::{Chrome, Level, keys_or_command},
@@ -24,6 +25,8 @@ use crate::{
 
 /// The corners of the bottom border and a toast's own marks. A longer toast would cover the status line.
 const TOAST_MARGIN: usize = 6;
+/// The longest name of a service in the status line.
+const MAX_NAME_COLUMNS: usize = 20;
 
 #[derive(Default)]
 pub(super) struct IncidentState {
@@ -133,13 +136,17 @@ impl Records {
         };
         let summary = redact(&entry.summary);
         let service = entry.service.as_ref().map(|(name, _)| redact(name));
-        let (event, severity, level, heading) = match transition {
-            Transition::Began => ("incident-began", entry.severity, Level::Warn, "incident"),
-            Transition::Resumed => ("incident-began", entry.severity, Level::Warn, "incident is back"),
-            Transition::Ended(Outcome::Recovered) => ("incident-ended", Severity::Info, Level::Info, "incident ended"),
-            Transition::Ended(Outcome::Unknown) => {
-                ("incident-ended", Severity::Info, Level::Info, "incident is no longer observed")
+        let (event, severity, level) = match transition {
+            Transition::Began | Transition::Resumed => ("incident-began", entry.severity, Level::Warn),
+            Transition::Ended(_) => ("incident-ended", Severity::Info, Level::Info),
+        };
+        let heading = match (transition, entry.end) {
+            (_, Some((Outcome::Recovered, at))) => {
+                format!("incident ended after {}", format::age(at.since(entry.since).as_secs()))
             }
+            (_, Some((Outcome::Unknown, _))) => "incident is no longer observed".to_owned(),
+            (Transition::Resumed, None) => "incident is back".to_owned(),
+            (_, None) => "incident".to_owned(),
         };
         let text = format!("{heading}: {summary}");
         let mut fields = json!({
@@ -169,6 +176,8 @@ impl Records {
         // A pane on the screen shows the finding itself.
         if !entry.panes.iter().any(|pane| clients.shows(*pane, model)) {
             let columns = usize::from(model.size().cols).saturating_sub(TOAST_MARGIN);
+            // It looks like an error, but does not count among the session's own unseen errors.
+            let level = if entry.end.is_none() { Level::Error } else { level };
             chrome.show_to_all(level, &qd_ui::fit(&text, columns, "\u{2026}"));
         }
         if transition == Transition::Began {
@@ -183,17 +192,31 @@ impl Records {
         open.filter(|entry| reporter(entry, model).is_some())
     }
 
-    /// Returns the status line's item while there is an outage.
-    pub(crate) fn incident_status(&self, model: &Model, settings: &Settings) -> Option<StatusItem> {
-        let count = self.shown_incidents(model).count();
-        (count > 0).then(|| StatusItem {
-            text: format!(
-                "\u{2717} {} ({})",
-                format::plural(count as u64, "incident"),
-                keys_or_command(settings.keymap(), Extension::GoToIncident.name())
-            ),
+    /// Returns the status line's item while there is an outage. On a wide screen it names the newest one's service.
+    pub(crate) fn incident_status(&self, cols: u16, model: &Model, settings: &Settings) -> Option<StatusItem> {
+        let newest = self.shown_incidents(model).next()?;
+        let count = format::plural(self.shown_incidents(model).count() as u64, "incident");
+        let service = match &newest.service {
+            Some((name, _)) if cols >= WIDE_COLUMNS => {
+                format!(": {}", qd_ui::fit(&escape_line(name), MAX_NAME_COLUMNS, "\u{2026}"))
+            }
+            _ => String::new(),
+        };
+        let keys = keys_or_command(settings.keymap(), Extension::GoToIncident.name());
+        Some(StatusItem {
+            text: format!("\u{2717} {count}{service} ({keys})"),
             role: Role::TabBell,
         })
+    }
+
+    /// Returns the message for a session without an incident, which names all that it watches.
+    fn no_incident_text(&self, model: &Model) -> String {
+        let lists = self.incidents.lists.iter().flatten();
+        let watched = BTreeSet::from_iter(lists.filter_map(|(pane, _)| Some(model.pane(*pane)?.label())));
+        if watched.is_empty() {
+            return "nothing is watched for incidents: open a host or kube pane".to_owned();
+        }
+        format!("no incident; only these are watched: {}", Vec::from_iter(watched).join(", "))
     }
 
     /// Returns the tabs of the panes that report an outage, and those of the harmed services.
@@ -213,7 +236,7 @@ impl Records {
         let entry = position.and_then(|position| entries.get(position + 1)).or(entries.first());
         let (entry, reporter) = entry
             .and_then(|entry| Some((*entry, reporter(entry, model)?)))
-            .ok_or("no open host or Kubernetes pane reports an incident")?;
+            .ok_or_else(|| self.no_incident_text(model))?;
         let service = entry.service.clone();
         let service = service.filter(|(_, spec)| settings.fronts().kind(&spec.kind).is_some());
         let target = match (service_pane(entry, model), service) {

@@ -26,7 +26,7 @@ use crate::{
 
 const MAX_JUMPS: usize = 100;
 /// On narrower screens the hints matter more than the LIVE indicator.
-const WIDE_COLUMNS: u16 = 120;
+pub(super) const WIDE_COLUMNS: u16 = 120;
 /// The keys of a rewound pane.
 const KEYS: &[(&str, &str)] = &[
     ("\u{2190} \u{2192}", "a second"),

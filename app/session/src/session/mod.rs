@@ -541,7 +541,7 @@ impl Session {
             let limiters = self.clients.size_limiters(id, model);
             let mut status = render::status_items(client, model, &self.chrome);
             status.extend(self.persist.status(client.size().cols));
-            status.extend(records.incident_status(model, &self.settings));
+            status.extend(records.incident_status(client.size().cols, model, &self.settings));
             status.extend(records.time_status(client.size().cols, panes));
             // A narrow bar drops items from the left, and the reason for its width should outlast the others.
             let position = if limiters.is_empty() { 0 } else { status.len() };

@@ -319,8 +319,8 @@ mod tests {
     #[test]
     fn omissions_are_marked() {
         assert_eq!(
-            drawn(&["a", "b", "c", "d"], &[12, 12]),
-            (vec!["|i d".into(), "|i c (+2)".into()], false)
+            drawn(&["a", "b", "c", "d"], &[14, 14]),
+            (vec!["|i d".into(), "|i c (2 more)".into()], false)
         );
         let (lines, fits) = drawn(&[&"word ".repeat(40)], &[60]);
         assert!(lines[0].ends_with("\u{2026} :messages") && !fits, "{lines:?}");

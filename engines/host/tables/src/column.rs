@@ -106,8 +106,6 @@ pub struct Column {
     pub visibility: Visibility,
     /// A short description.
     pub doc: &'static str,
-    /// The name in filters, if it differs from the label.
-    field: Option<&'static str>,
     pub(crate) value: Getter<Value>,
     /// Replaces the formatted value when it returns a text.
     pub(crate) text: Option<Getter<Option<String>>>,
@@ -140,7 +138,6 @@ impl Column {
             width: if header > content { header } else { content },
             visibility: Visibility::Always,
             doc,
-            field: None,
             value,
             text: None,
             service_value: None,
@@ -165,11 +162,6 @@ impl Column {
         self
     }
 
-    pub(crate) const fn filtered_as(mut self, field: &'static str) -> Self {
-        self.field = Some(field);
-        self
-    }
-
     pub(crate) const fn width(mut self, width: u16) -> Self {
         self.width = width;
         self
@@ -190,11 +182,10 @@ impl Column {
         self
     }
 
-    /// Returns the name in filters, by default the label without `/s` or `/min`. The JSON name also works there.
+    /// Returns the name in filters: the label without `/s`. The JSON name also works there.
     #[must_use]
     pub fn field(&self) -> &'static str {
-        self.field
-            .unwrap_or_else(|| self.label.trim_end_matches("/s").trim_end_matches("/min"))
+        self.label.trim_end_matches("/s")
     }
 }
 

@@ -56,7 +56,7 @@ impl<'a> Row<'a> {
         let Some(service) = self.service() else {
             return Vec::new();
         };
-        let [rate, errors, source] = ["rate", "errors", "source"].map(|name| self.named_text(name));
+        let [rate, errors, source] = ["req", "errors", "source"].map(|name| self.named_text(name));
         let work = match (service.work.rate, service.work.failure_share()) {
             (Some(_), Some(_)) => format!("{rate} a second, {errors} failed; source: {source}"),
             (Some(_), None) => format!("{rate} a second, share of failures unknown; source: {source}"),

@@ -76,10 +76,6 @@ impl ListedService<'_> {
     }
 }
 
-pub(crate) fn requests_per_minute(work: &Work) -> Option<u64> {
-    work.rate.map(|rate| (rate.value * 60.0).round() as u64)
-}
-
 pub(crate) fn error_percent(work: &Work) -> Option<f64> {
     work.failure_share().map(|share| 100.0 * share.value)
 }

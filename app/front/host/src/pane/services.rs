@@ -74,7 +74,7 @@ fn cells(table: &Table, row: &Row<'_>, service: &Service, state: &HostState) -> 
     vec![
         cell("service"),
         cell("state"),
-        cell("rate"),
+        cell("req"),
         cell("errors"),
         known(cpu.map(|cpu| percent_text(Some(cpu)))),
         known(memory.map(|size| Bytes(size).to_string())),

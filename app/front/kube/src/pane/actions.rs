@@ -212,7 +212,7 @@ impl KubeView {
                 let (first, others) = (others.pop_front().ok_or(NO_ROW)?, Vec::from(others));
                 let label = match others.len() {
                     0 => format!("logs {}", first.name),
-                    more => format!("logs {} +{more}", first.name),
+                    more => format!("logs {} and {more} more", first.name),
                 };
                 self.send(Command::Run(first, Operation::FollowLogs(mode, others)), label)?;
             }

@@ -5,7 +5,7 @@ use qd_services::{Figure, Peer};
 
 use crate::{
     Column, Format,
-    services::{ListedService, error_percent, requests_per_minute},
+    services::{ListedService, error_percent},
 };
 
 fn joined<'a>(words: impl IntoIterator<Item = &'a str>) -> Value {
@@ -48,7 +48,7 @@ pub(crate) const SERVICES: &[Column] = &[
     Column::for_service("state", "state", Format::Name, "its problem, or affected, errors, ok, listening or running",
         |row| Some(row.service.state()).into()),
     Column::for_service("req/s", "requests_per_second", Format::Number, "its requests or tasks per second",
-        |row| row.service.work.rate.map(|rate| rate.value).into()).service_shown_as(rate_text).filtered_as("rate"),
+        |row| row.service.work.rate.map(|rate| rate.value).into()).service_shown_as(rate_text),
     Column::for_service("errors", "error_percent", Format::Percent, "the share of them that failed",
         |row| error_percent(&row.service.work).into()).service_shown_as(errors_text),
     Column::for_service("source", "work_source", Format::Name, "where they were counted",
@@ -62,8 +62,6 @@ pub(crate) const SERVICES: &[Column] = &[
         |Service(s), _| Some(s.addresses().join(" ")).filter(|text| !text.is_empty())),
     Column::for_service("failing", "failing", Format::Bool, "whether a finding has it as its cause or as a victim",
         |row| row.is_failing().into()).detail(),
-    Column::for_service("req/min", "requests_per_minute", Format::Number, "its requests or tasks in the last minute",
-        |row| requests_per_minute(&row.service.work).into()).detail(),
     Column::for_service("backlog", "backlog", Format::Number, "the connections that wait to be accepted",
         |row| row.service.work.backlog.map(|figure| figure.value).into()).detail(),
     Column::for_service("names", "", Format::Text, "its other names",

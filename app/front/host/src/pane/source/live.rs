@@ -125,8 +125,10 @@ impl LiveSource {
         &self.engine.handle
     }
 
-    pub(super) fn incidents(&self) -> Arc<[Incident]> {
-        Arc::clone(&self.engine.publisher.incidents.lock())
+    /// Returns `None` while the engine is down, since its last list would then be out of date.
+    pub(super) fn incidents(&self) -> Option<Arc<[Incident]>> {
+        let is_running = self.handle().states().load().is_running();
+        is_running.then(|| Arc::clone(&self.engine.publisher.incidents.lock()))
     }
 
     pub(super) fn data(&self) -> HostData {

@@ -104,7 +104,7 @@ impl HostSource {
     /// Returns the incidents of the present, whatever time is chosen. A replay has none.
     pub(super) fn incidents(&self) -> Option<Arc<[Incident]>> {
         match &self.origin {
-            Origin::Live(live) => Some(live.incidents()),
+            Origin::Live(live) => live.incidents(),
             Origin::Replay(_) => None,
         }
     }
