@@ -1,4 +1,4 @@
-# Parses the gateway's access log, and separates the failed requests.
+# Parses the shop's access log, and separates the failed requests.
 data_dir: "@DIR@/.state"
 sources:
   access:

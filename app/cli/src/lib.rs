@@ -93,7 +93,7 @@ pub fn main(fronts: Fronts) -> ExitCode {
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
         return (drop_in.run)(is_program, args[if is_program { 1 } else { 2 }..].to_vec());
     }
-    if let Some(status) = demo::run_early(program_name(&args), &args) {
+    if let Some(status) = demo::run_early(program_name(&args), &args, fronts) {
         return status;
     }
     // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.

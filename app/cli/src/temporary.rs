@@ -44,10 +44,13 @@ const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum TemporaryCommand {
-    /// Try the console on samples, with an incident to solve
+    /// Solve an incident in a small shop, from its traffic to the write-up
     ///
     /// Needs no root, listens only on loopback, and leaves nothing behind.
-    Demo,
+    Demo {
+        /// Fault to find and repair (default: store, or config in a build without the store)
+        scenario: Option<crate::demo::Scenario>,
+    },
     /// Run the server of a tool or the demo
     #[command(hide = true)]
     TemporaryServer,
@@ -56,7 +59,7 @@ pub(crate) enum TemporaryCommand {
 impl qd_command::Command for TemporaryCommand {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         match self {
-            Self::Demo => crate::demo::run(cli),
+            Self::Demo { scenario } => crate::demo::run(cli, scenario),
             Self::TemporaryServer => run_server(cli),
         }
     }

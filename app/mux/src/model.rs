@@ -94,6 +94,8 @@ pub struct Model {
     callers: BTreeMap<PaneId, PaneId>,
     #[serde(skip)]
     is_tab_bar_hidden: bool,
+    #[serde(skip)]
+    has_guide_row: bool,
 }
 
 /// State captured before a change, from which its effects are derived.
@@ -131,6 +133,7 @@ impl Model {
             openers: BTreeMap::new(),
             callers: BTreeMap::new(),
             is_tab_bar_hidden: false,
+            has_guide_row: false,
         }
     }
 

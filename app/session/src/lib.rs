@@ -35,5 +35,5 @@ pub use settings::{
     OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, check_layout_with_config,
     configured_theme, find_theme, layout_dir, theme_dir,
 };
-pub use temporary::{PaletteEntry, TemporarySession, VIEW_VARIABLE};
+pub use temporary::{GUIDE_REQUEST, PaletteEntry, TemporarySession, VIEW_VARIABLE};
 pub use upgrade::{HANDOVER_FORMAT, handover_formats};

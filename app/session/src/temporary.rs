@@ -5,6 +5,10 @@ use qd_mux::PaneSpec;
 
 /// The variable by which a client reports that it attaches for the view that it has just opened.
 pub const VIEW_VARIABLE: &str = "QD_VIEW";
+/// The first word of the request that sets the guide of a [`TemporarySession::GuidedConsole`]. One line of text follows,
+/// in which backticks enclose keys. It is no action.
+pub const GUIDE_REQUEST: &str = "\0guide";
+
 /// The recording of a temporary session is usually in memory.
 const MAX_RECORDING_BYTES: usize = 32 << 20;
 
@@ -16,8 +20,8 @@ pub enum TemporarySession {
     Tool(Box<PaneSpec>),
     /// A console with the layout of the options. It also ends with its first pane.
     Console,
-    /// A console that has further entries in its palette.
-    ConsoleWithEntries(Vec<PaletteEntry>),
+    /// A console with a row for [`GUIDE_REQUEST`], and further entries in its palette.
+    GuidedConsole(Vec<PaletteEntry>),
     /// A tool that stores nothing.
     UnrecordedTool {
         /// Its view.
@@ -39,10 +43,10 @@ pub struct PaletteEntry {
 
 impl PaletteEntry {
     /// Creates an entry.
-    pub fn new(title: impl Into<String>, action: &[&str]) -> Self {
+    pub fn new(title: impl Into<String>, action: Vec<String>) -> Self {
         Self {
             title: title.into(),
-            action: action.iter().map(|word| (*word).to_owned()).collect(),
+            action,
         }
     }
 }
@@ -52,7 +56,7 @@ impl TemporarySession {
     pub(crate) fn notice(&self) -> Option<&str> {
         match self {
             Self::UnrecordedTool { notice, .. } => Some(notice),
-            Self::Tool(_) | Self::Console | Self::ConsoleWithEntries(_) => None,
+            Self::Tool(_) | Self::Console | Self::GuidedConsole(_) => None,
         }
     }
 }

@@ -105,7 +105,7 @@ fn application(process: &Process) -> Option<&str> {
 /// Returns the name that a manager gave the guest that a process runs, as in `-name guest=web,debug-threads=on`.
 pub(crate) fn guest_name(process: &Process) -> Option<&str> {
     let program = process.info.display_name();
-    if program.starts_with("firecracker") {
+    if program.starts_with("firecracker") || program == "qd-vm" {
         return process.info.argument_after("--id");
     } else if !program.starts_with("qemu-") {
         return None;

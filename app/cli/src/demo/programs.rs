@@ -1,45 +1,35 @@
-//! The demo's services: a shop, its supervisor, and a gateway in front of it. Each is this executable under another
-//! name, so the host engine examines them as it does any program. They are killed when their parent ends.
+//! Starts the demo's services, each under a supervisor. All are this executable under another name, so the host engine
+//! examines them as it does any program. They are killed when their parent ends.
 
 use std::{
     ffi::OsString,
     fs::{self, File},
     io::{self, Write},
-    net::{SocketAddr, TcpListener},
-    os::{
-        fd::OwnedFd,
-        unix::{fs::symlink, process::parent_id},
-    },
-    path::Path,
+    net::SocketAddr,
+    os::unix::{fs::symlink, process::parent_id},
+    path::{Path, PathBuf},
     process::{Child, Command, ExitCode, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use qd_command::{Failure, ResultExt};
 use qd_core::{Clock, RealClock, Timestamp};
-use qd_http::pages::{JSON, PageServer, TextResponse};
+use qd_pane::Fronts;
 use rustix::process::{Signal, set_parent_process_death_signal, setsid};
-use serde_json::{Value, json};
 
-use super::BIN_DIR;
+use super::{Addresses, BIN_DIR, guest, isolate, samples, shop};
 
 /// The variable that marks one of these programs. Its value is the parent's process ID.
 const PARENT_VARIABLE: &str = "QD_DEMO_PARENT";
-/// Without root, a process must live for a moment for its exit to be seen.
-const STARTUP_TIME: Duration = Duration::from_millis(600);
+const SUPERVISOR: &str = "supervise";
+const SHOP: &str = "shop";
+const PROXY: &str = "qd-proxy";
+const STORE: &str = "qd-kv";
+const GUEST: &str = "qd-vm";
+const PROGRAMS: [&str; 5] = [SUPERVISOR, SHOP, PROXY, STORE, GUEST];
 const RESTART_DELAY: Duration = Duration::from_millis(400);
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_BODY_BYTES: usize = 64 << 10;
 /// `EX_CONFIG` of sysexits.h.
 const EXIT_FAILURE: u8 = 78;
-const SERVER: PageServer = PageServer {
-    hosts: None,
-    keep_alive: true,
-    header_timeout: Duration::from_secs(30),
-    max_head_bytes: 16 << 10,
-    max_headers: 64,
-};
 
 /// A program that is killed on drop.
 pub(super) struct ChildGuard(Child);
@@ -50,148 +40,110 @@ impl Drop for ChildGuard {
     }
 }
 
-fn command(dir: &Path, name: &str, flag: &str, shop: SocketAddr) -> Command {
-    let mut command = Command::new(dir.join(BIN_DIR).join(name));
+fn link(dir: &Path, name: &str) -> PathBuf {
+    dir.join(BIN_DIR).join(name)
+}
+
+fn command(dir: &Path, name: &str) -> Command {
+    let mut command = Command::new(link(dir, name));
     command
-        .args([flag, &shop.to_string()])
-        .current_dir(dir)
         .env(PARENT_VARIABLE, std::process::id().to_string())
         .stdin(Stdio::null());
     command
 }
 
+/// Returns the command that runs a service, with its output and errors in these files of the directory `log`.
+fn supervised(dir: &Path, name: &str, logs: [&str; 2]) -> io::Result<Command> {
+    let open = |log: &str| {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(dir.join("log").join(log))
+    };
+    let mut supervisor = command(dir, SUPERVISOR);
+    isolate(&mut supervisor, dir);
+    supervisor.arg(name).stdout(open(logs[0])?).stderr(open(logs[1])?);
+    Ok(supervisor)
+}
+
 /// Starts the services in `dir`. They end with the calling thread at the latest.
-pub(super) fn start(dir: &Path, listener: TcpListener, shop: SocketAddr) -> io::Result<[ChildGuard; 2]> {
+pub(super) fn start(dir: &Path, addresses: Addresses) -> io::Result<Vec<ChildGuard>> {
     fs::create_dir(dir.join(BIN_DIR))?;
     fs::create_dir(dir.join("log"))?;
-    for name in ["qd", "gateway", "webshop", "supervise"] {
-        symlink(qd_pane::executable(), dir.join(BIN_DIR).join(name))?;
+    for name in PROGRAMS.into_iter().chain(["qd"]) {
+        symlink(qd_pane::executable(), link(dir, name))?;
     }
-    let spawn = |command: &mut Command, logs: [&str; 2]| {
-        let [out, err] = logs.map(|name| {
-            File::options()
-                .create(true)
-                .append(true)
-                .open(dir.join("log").join(name))
-        });
-        command.stdout(out?).stderr(err?).spawn().map(ChildGuard)
-    };
-    let mut gateway = command(dir, "gateway", "--upstream", shop);
-    Ok([
-        spawn(gateway.stdin(OwnedFd::from(listener)), ["access.log", "error.log"])?,
-        spawn(&mut command(dir, "supervise", "webshop", shop), ["shop.log"; 2])?,
-    ])
+    let mut running = Vec::new();
+    if let Some(address) = addresses.store {
+        let mut store = supervised(dir, STORE, ["store.log"; 2])?;
+        store.args(["kv", "serve", "--listen", &address.to_string(), "--data"]);
+        running.push(ChildGuard(store.arg(dir.join("store")).spawn()?));
+    }
+    if let Some(address) = addresses.guest {
+        let mut guest = supervised(dir, GUEST, ["invoices.log"; 2])?;
+        guest.args(["vm", "demo", "--headless", "--id", "invoices"]);
+        guest.env(guest::ADDRESS_VARIABLE, address.to_string());
+        running.push(ChildGuard(guest.spawn()?));
+    }
+    let mut shop = supervised(dir, SHOP, ["access.log", "shop.log"])?;
+    shop.arg("--config").arg(dir.join(samples::SHOP_CONFIG_FILE));
+    running.push(ChildGuard(shop.spawn()?));
+    if addresses.proxy.is_some() {
+        let mut proxy = supervised(dir, PROXY, ["proxy.log"; 2])?;
+        proxy.args(["proxy", "--headless", "--workers", "1", "--name", "front", "--config"]);
+        running.push(ChildGuard(proxy.arg(dir.join(samples::PROXY_CONFIG_FILE)).spawn()?));
+    }
+    Ok(running)
+}
+
+/// Stops one node of the store, as `qd kv node kill` does. Returns whether it is down.
+pub(super) fn kill_node(dir: &Path, store: SocketAddr, node: &str) -> bool {
+    let mut qd = Command::new(link(dir, "qd"));
+    isolate(&mut qd, dir);
+    qd.args(["kv", "node", "--pd", &store.to_string(), "kill", node]);
+    qd.output().is_ok_and(|output| output.status.success())
 }
 
 /// Runs this process as one of the services, if the demo has started it as one.
-pub(crate) fn run_early(name: &str, args: &[OsString]) -> Option<ExitCode> {
-    let program = match name {
-        "gateway" => gateway,
-        "webshop" => shop,
-        "supervise" => supervise,
-        _ => return None,
-    };
+///
+/// The proxy, the store and the guest are ordinary commands of qd, so this returns `None` once it has prepared them.
+pub(crate) fn run_early(name: &str, args: &[OsString], fronts: Fronts) -> Option<ExitCode> {
+    if !PROGRAMS.contains(&name) {
+        return None;
+    }
     let parent: u32 = std::env::var(PARENT_VARIABLE).ok()?.parse().ok()?;
-    let address = args.get(2)?.to_str()?.parse().ok()?;
     let _already_leader = setsid();
     // The parent may have ended before the signal was requested.
-    if set_parent_process_death_signal(Some(Signal::KILL)).is_ok()
-        && parent_id() == parent
-        && let Err(failure) = program(address)
-    {
+    if set_parent_process_death_signal(Some(Signal::KILL)).is_err() || parent_id() != parent {
+        return Some(EXIT_FAILURE.into());
+    }
+    let result = match (name, args) {
+        (SUPERVISOR, [_, program, arguments @ ..]) => supervise(&program.to_string_lossy(), arguments),
+        (SHOP, [_, _, config]) => shop::run(Path::new(config), fronts),
+        // Unless that fails, the command continues.
+        (GUEST, _) => Err(guest::serve_console().err()?),
+        _ => return None,
+    };
+    if let Err(failure) = result {
         log("FATAL", &failure.text);
     }
     Some(EXIT_FAILURE.into())
 }
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     RealClock::new().now().wall
 }
 
-fn log(level: &str, message: &str) {
+pub(super) fn log(level: &str, message: &str) {
     let _disk_full = io::stderr().write_all(format!("{} {level} {message}\n", now()).as_bytes());
 }
 
-fn supervise(address: SocketAddr) -> Result<(), Failure> {
+/// Runs a program again whenever it has ended.
+fn supervise(name: &str, arguments: &[OsString]) -> Result<(), Failure> {
     let dir = std::env::current_dir()?;
     loop {
-        command(&dir, "webshop", "--listen", address)
-            .status()
-            .context("cannot start shop")?;
+        let status = command(&dir, name).args(arguments).status();
+        status.context(format_args!("cannot start {name}"))?;
         std::thread::sleep(RESTART_DELAY);
     }
-}
-
-/// Serves until its configuration changes, so that a user can also break it again.
-fn shop(address: SocketAddr) -> Result<(), Failure> {
-    std::thread::sleep(STARTUP_TIME);
-    let file = std::path::absolute("shop.json")?;
-    let failed = format!("cannot load {}", file.display());
-    let text = fs::read_to_string(&file).context(&failed)?;
-    let config: serde_json::Map<String, Value> = serde_json::from_str(&text).context(&failed)?;
-    let listener = TcpListener::bind(address).context(format_args!("cannot listen on {address}"))?;
-    log("INFO", &format!("listening on {address}"));
-    std::thread::Builder::new().spawn(move || {
-        while fs::read_to_string(&file).is_ok_and(|current| current == text) {
-            std::thread::sleep(RELOAD_INTERVAL);
-        }
-        log("INFO", "shop.json has changed; restarting");
-        std::process::exit(0)
-    })?;
-    serve(listener, move |path| {
-        let body = json!({ "page": path, "currency": config.get("currency") });
-        std::future::ready(TextResponse::ok(JSON, format!("{body}\n")))
-    })
-}
-
-/// Forwards requests from the listener on standard input. Standard output is the access log.
-fn gateway(upstream: SocketAddr) -> Result<(), Failure> {
-    let listener = crate::serve::inherit_fd("socket", io::stdin())?;
-    serve(listener.into(), move |path| async move {
-        let started = Instant::now();
-        let (status, body) = get(upstream, &path).await.unwrap_or_else(|error| {
-            log("ERROR", &format!("connect to upstream {upstream} failed: {error}"));
-            (502, "Bad Gateway\n".to_owned())
-        });
-        let entry = json!({
-            "time": now().to_string(), "method": "GET", "path": path, "status": status, "bytes": body.len(),
-            "duration_ms": started.elapsed().as_micros() as f64 / 1000.0,
-        });
-        let _disk_full = writeln!(io::stdout(), "{entry}");
-        TextResponse::text(status, body)
-    })
-}
-
-/// Responds to each GET request with the result of `respond` for its path.
-fn serve<F: Future<Output = TextResponse> + Send + 'static>(
-    listener: TcpListener,
-    respond: impl Fn(String) -> F + Clone + Send + Sync + 'static,
-) -> Result<(), Failure> {
-    listener.set_nonblocking(true)?;
-    qd_command::runtime("http", 1)?.block_on(async {
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        loop {
-            let ((stream, _), respond) = (listener.accept().await?, respond.clone());
-            tokio::spawn(SERVER.serve(stream, move |request| {
-                let response = (request.method() == "GET").then(|| respond(request.uri().path().to_owned()));
-                async move {
-                    match response {
-                        Some(response) => response.await,
-                        None => TextResponse::text(405, "Method Not Allowed\n"),
-                    }
-                }
-            }));
-        }
-    })
-}
-
-/// Returns the status and body of a page.
-pub(super) async fn get(server: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    let request = async {
-        let stream = tokio::net::TcpStream::connect(server).await?;
-        let response = qd_http::client::get(stream, &server.to_string(), path, MAX_BODY_BYTES).await;
-        let (status, body) = response.map_err(io::Error::other)?;
-        Ok((status.as_u16(), String::from_utf8_lossy(&body).into_owned()))
-    };
-    tokio::time::timeout(REQUEST_TIMEOUT, request).await?
 }

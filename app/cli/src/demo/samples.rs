@@ -1,11 +1,14 @@
-//! Writes the demo's files and layout.
+//! Writes the demo's files and layout, and lists the samples of the other engines for the palette.
 
 use std::{
-    fs,
+    fs, io,
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
-use qd_command::{Cli, Failure, ResultExt, session::current_session};
+use qd_command::{Cli, Failure, ResultExt};
+use qd_pane::Fronts;
+use qd_session::PaletteEntry;
 
 use super::Addresses;
 
@@ -15,44 +18,81 @@ macro_rules! asset {
     };
 }
 
-const SHOP_CONFIG: &str = asset!("shop.json");
+pub(super) const SHOP_CONFIG_FILE: &str = "shop.json";
+pub(super) const PROXY_CONFIG_FILE: &str = "proxy.yaml";
 const LAYOUT_FILE: &str = ".layout.kdl";
 const FILES: &[(&str, &str)] = &[
-    (".task", asset!("task.txt")),
     ("README", asset!("README.txt")),
     ("apps/pod.yaml", asset!("pod.yaml")),
     ("apps/rates.js", asset!("rates.js")),
     ("apps/stock.wat", asset!("stock.wat")),
     ("pipeline.yaml", asset!("pipeline.yaml")),
+    (PROXY_CONFIG_FILE, asset!("proxy.yaml")),
     ("sample-dmesg.txt", asset!("dmesg.txt")),
-    ("shop.json.bak", SHOP_CONFIG),
+    (SHOP_CONFIG_FILE, asset!("shop.json")),
+    ("shop.json.bak", asset!("shop.json")),
     ("src/.buckconfig", ""),
     ("src/BUCK", asset!("BUCK.txt")),
     ("src/invoice.py", asset!("invoice.py.txt")),
     ("src/products.csv", "rope,12.50\nanchor,89.00\nlantern,24.90\n"),
 ];
 
+/// A tab that the palette offers. One that the default layout has too has the same name here.
+struct SampleTab {
+    name: &'static str,
+    description: &'static str,
+    kind: &'static str,
+    options: &'static [&'static str],
+}
+
+const fn tab(
+    name: &'static str,
+    description: &'static str,
+    kind: &'static str,
+    options: &'static [&'static str],
+) -> SampleTab {
+    SampleTab {
+        name,
+        description,
+        kind,
+        options,
+    }
+}
+
+#[rustfmt::skip]
+const TABS: [SampleTab; 13] = [
+    tab("traffic", "the requests of all services", "traffic", &["source=logs"]),
+    tab("cluster", "the store and its carts", "kv", &["pd=@STORE@"]),
+    tab("vm", "the guest that prints invoices", "guests", &[]),
+    tab("search", "a word in the shop's files", "search", &["query=currency"]),
+    tab("logs", "the logs of all services", "logs", &["services=true"]),
+    tab("why", "follow a request to its cause", "why", &["target=http://@ENTRY@/products"]),
+    tab("proxy", "requests with their headers and bodies", "proxy", &["listen=127.0.0.1:0", "to=@SHOP@", "probe=/products"]),
+    tab("pipeline", "route the access log by status", "pipeline", &["config=@DIR@/pipeline.yaml"]),
+    tab("build", "a small Buck project", "build", &["path=@DIR@/src", "targets=//:site"]),
+    tab("lint", "the errors in a Python file", "diagnostics", &["path=@DIR@/src"]),
+    tab("pod", "a WASI pod", "pod", &["file=@DIR@/apps/pod.yaml"]),
+    tab("worker", "a Worker behind a proxy", "proxy", &["listen=127.0.0.1:0", "worker=@DIR@/apps/rates.js", "probe=/rates"]),
+    tab("kernel", "a made-up kernel log", "kernel", &["file=@DIR@/sample-dmesg.txt"]),
+];
+
+/// Replaces the `@WORDS@` of a sample.
+fn fill(text: &str, dir: &Path, addresses: Addresses) -> String {
+    let url = |scheme: &str, address: Option<SocketAddr>| {
+        address.map_or_else(String::new, |address| format!("{scheme}{address}"))
+    };
+    text.replace("@ENTRY@", &addresses.entry().to_string())
+        .replace("@SHOP@", &addresses.shop.to_string())
+        .replace("@STORE@", &url("", addresses.store))
+        .replace("@STORE_URL@", &url("tikv://", addresses.store))
+        .replace("@GUEST_URL@", &url("tcp://", addresses.guest))
+        .replace("@DIR@", &dir.to_string_lossy())
+}
+
 /// Writes everything into `dir`, and returns the layout's path.
 pub(super) fn write(cli: &Cli, dir: &Path, addresses: Addresses) -> Result<PathBuf, Failure> {
-    let leader = crate::connect::load_config(cli)?.keymap.leader();
-    let leader = leader.map_or_else(|| "Your key for tabs".to_owned(), |key| key.to_string());
-    // An outer session takes the first press.
-    let presses = if current_session().is_some() { " twice" } else { "" };
-    // A Worker runs in a proxy pane. Without its engine, the pane gets a kind that is removed.
-    let worker = cli.fronts.missing_engine_error("worker").map_or("proxy", |_| "worker");
-    let fill = |text: &str| {
-        text.replace("@LEADER@", &format!("{leader}{presses}"))
-            .replace("@PROXY@", &addresses.proxy.to_string())
-            .replace("@GATEWAY@", &addresses.gateway.to_string())
-            .replace("@WORKER@", worker)
-            .replace("@DIR@", &dir.to_string_lossy())
-    };
-    let generated = [
-        // The incident: an edit has lost a comma.
-        ("shop.json", SHOP_CONFIG.replace("\"EUR\",", "\"USD\"")),
-        (LAYOUT_FILE, layout(cli, &fill(asset!("layout.kdl")))?),
-    ];
-    for (name, text) in FILES.iter().map(|(name, text)| (*name, fill(text))).chain(generated) {
+    let samples = FILES.iter().map(|(name, text)| (*name, fill(text, dir, addresses)));
+    for (name, text) in samples.chain([(LAYOUT_FILE, layout(cli.fronts)?)]) {
         let path = dir.join(name);
         let written = fs::create_dir_all(path.parent().unwrap_or(dir)).and_then(|()| fs::write(&path, text));
         written.context(format_args!("cannot write {}", path.display()))?;
@@ -60,13 +100,39 @@ pub(super) fn write(cli: &Cli, dir: &Path, addresses: Addresses) -> Result<PathB
     Ok(dir.join(LAYOUT_FILE))
 }
 
-/// Returns the layout without the panes that this build or machine cannot run.
-fn layout(cli: &Cli, text: &str) -> Result<String, Failure> {
+/// Changes the shop's currency by an edit that loses a comma.
+pub(super) fn break_shop_config(dir: &Path) -> io::Result<()> {
+    let file = dir.join(SHOP_CONFIG_FILE);
+    fs::write(&file, fs::read_to_string(&file)?.replace("\"EUR\",", "\"USD\""))
+}
+
+/// Returns the layout without the panes that this build lacks.
+fn layout(fronts: Fronts) -> Result<String, Failure> {
     let parse = |text| qd_config::parse_layout(text, "demo").map_err(|_| Failure::failed("invalid built-in layout"));
-    let mut layout = parse(text)?;
+    let mut layout = parse(asset!("layout.kdl"))?;
     layout.swap_tiled = parse(qd_config::builtin_layout("default").unwrap_or_default())?.swap_tiled;
-    let runs_vms = qd_pane::choice::detect_options(cli.fronts, "vm").is_some();
-    let is_missing = |kind: &str| cli.fronts.kind(kind).is_none() && cli.fronts.missing_engine_error(kind).is_some();
-    layout.remove_kinds(&|kind| is_missing(kind) || kind == "vm" && !runs_vms);
+    layout.remove_kinds(&|kind| kind != qd_mux::PaneSpec::TERMINAL && fronts.kind(kind).is_none());
     Ok(qd_config::write_layout(&layout))
+}
+
+/// Returns an entry for each sample that this build and machine can run.
+pub(super) fn palette_entries(fronts: Fronts, dir: &Path, addresses: Addresses) -> Vec<PaletteEntry> {
+    let is_available = |tab: &&SampleTab| match tab.name {
+        "vm" => addresses.guest.is_some(),
+        // A Worker runs in a proxy pane.
+        "worker" => fronts.missing_engine_error("worker").is_none(),
+        _ => fronts.kind(tab.kind).is_some(),
+    };
+    let entry = |tab: &SampleTab| {
+        let options = tab.options.iter().map(|option| fill(option, dir, addresses));
+        let mut words = vec![
+            "new-tab".to_owned(),
+            format!("--name={}", tab.name),
+            format!("--kind={}", tab.kind),
+            format!("--cwd={}", dir.display()),
+        ];
+        words.extend(options.map(|option| format!("--arg={option}")));
+        PaletteEntry::new(format!("Demo: {}, {}", tab.name, tab.description), words)
+    };
+    TABS.iter().filter(is_available).map(entry).collect()
 }

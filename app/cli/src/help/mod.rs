@@ -17,7 +17,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("why localhost:8080", "Find out why a service is slow or fails"),
     ("top", "Watch the processes and vitals; q quits"),
     ("logs nginx", "Read the log of a service, container or file"),
-    ("demo", "Try every pane on samples, without root"),
+    ("demo", "Solve an incident in a small shop, without root"),
     ("attach ssh://web1", "Open the console on another host"),
     ("new -s work", "Start a session with a name"),
     ("run -- make", "Run a command in a new pane"),
@@ -106,7 +106,7 @@ const GROUPS: &[Group] = &[
     (
         "Set up",
         &[
-            ("demo", "Try every pane on samples, with an incident to solve"),
+            ("demo", "Solve an incident in a small shop, and try the panes"),
             ("doctor", "Check this host and terminal, and suggest fixes"),
             ("setup", "Check the configuration, or print completions"),
             ("help", "Print the help of a command"),

@@ -15,6 +15,8 @@ use crate::{
 const MAX_BAR_ROWS: u16 = 2;
 /// Plugin bars are left out if fewer rows would remain for the panes.
 const MIN_PANE_ROWS: u16 = 4;
+/// A lower screen has no row to spare for a guide.
+const MIN_ROWS_FOR_GUIDE: u16 = 12;
 
 /// A bar of a tab's layout.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -111,6 +113,22 @@ impl Model {
         self.is_tab_bar_hidden = true;
     }
 
+    /// Takes the row above the hint bar from the panes. Call it before the first tab is opened.
+    pub fn reserve_guide_row(&mut self) {
+        self.has_guide_row = true;
+    }
+
+    /// Returns the row of [`Model::reserve_guide_row`], unless the screen is too low or the panes cover it.
+    #[must_use]
+    pub fn guide_row(&self) -> Option<Rect> {
+        let is_shown = self.shows_guide(self.active_tab()?) && self.area().bottom() < self.size.rows;
+        is_shown.then(|| Rect::new(0, self.size.rows - 2, self.size.cols, 1))
+    }
+
+    fn shows_guide(&self, tab: &Tab) -> bool {
+        self.has_guide_row && self.size.rows >= MIN_ROWS_FOR_GUIDE && self.visible_bars(tab).next().is_none()
+    }
+
     /// Returns the plugin bars of a tab that are running, unless the screen is too small for them.
     fn visible_bars<'t>(&self, tab: &'t Tab) -> impl Iterator<Item = &'t Bar> + use<'t> {
         let running = tab.bars.iter().filter(|bar| bar.is_visible);
@@ -142,7 +160,7 @@ impl Model {
             .filter(|bar| !bar.is_top)
             .map(|bar| bar.rows)
             .sum();
-        let end = self.size.rows - hint_rows - below;
+        let end = self.size.rows - hint_rows - below - u16::from(self.shows_guide(tab));
         let mut bottom = end;
         for bar in self.visible_bars(tab) {
             let y = if bar.is_top { &mut top } else { &mut bottom };

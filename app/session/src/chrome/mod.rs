@@ -43,6 +43,8 @@ pub(crate) struct Chrome {
     parked: BTreeMap<u32, ClientChrome>,
     messages: Messages,
     tour: Option<tour::Tour>,
+    /// The text of the last [`crate::GUIDE_REQUEST`].
+    guide: String,
     buffers: PasteBuffers,
     palette_scores: HashMap<String, u32>,
     command_history: Vec<String>,
@@ -62,6 +64,7 @@ impl Chrome {
             parked: BTreeMap::new(),
             messages: Messages::default(),
             tour: None,
+            guide: String::new(),
             buffers: PasteBuffers::default(),
             palette_scores: HashMap::new(),
             command_history: Vec::new(),
@@ -76,6 +79,15 @@ impl Chrome {
     /// Marks everything outside the panes' content as changed.
     pub(crate) fn touch(&mut self) {
         self.generation += 1;
+    }
+
+    pub(crate) fn guide(&self) -> &str {
+        &self.guide
+    }
+
+    pub(crate) fn set_guide(&mut self, text: &str) {
+        self.guide = qd_os::text::escape_line(text);
+        self.touch();
     }
 
     /// Adds the chrome of a client that is not the current one.

@@ -3,6 +3,7 @@
 //! not wait for a flood in another pane.
 
 mod bars;
+mod guide;
 mod key_menu;
 mod leader_hints;
 mod pace;
@@ -253,6 +254,7 @@ impl Screen {
 
     /// Draws the bars and the top overlay. Returns the sequence that sets the terminal's title, if that has changed.
     pub(crate) fn draw_chrome(&mut self, bars: Bars, model: &Model, chrome: &mut Chrome) -> Option<String> {
+        self.draw_guide(model, chrome);
         let area = self.area(model);
         self.is_cropped = area.w < model.size().cols || area.h < model.size().rows;
         let tab_bar = TabBar {
@@ -320,8 +322,18 @@ impl Screen {
     /// Draws a text in the shaded part: below the tab, or else to its right.
     fn draw_beside_tab(&mut self, text: &str, tab: Size) {
         let Size { cols, rows } = self.frame.size();
-        let below = Rect::new(1, tab.rows + 1, cols.saturating_sub(2), rows.saturating_sub(tab.rows + 1));
-        let right = Rect::new(tab.cols + 2, 1, cols.saturating_sub(tab.cols + 3), rows.saturating_sub(1));
+        let below = Rect::new(
+            1,
+            tab.rows + 1,
+            cols.saturating_sub(2),
+            rows.saturating_sub(tab.rows + 1),
+        );
+        let right = Rect::new(
+            tab.cols + 2,
+            1,
+            cols.saturating_sub(tab.cols + 3),
+            rows.saturating_sub(1),
+        );
         let height = |area: &Rect| u16::try_from(qd_ui::wrap(text, area.w.into()).len()).unwrap_or(u16::MAX);
         let has_room = |area: &Rect| area.w >= MIN_NOTICE_COLUMNS && height(area) <= area.h;
         if let Some(mut area) = [below, right].into_iter().find(has_room) {
@@ -340,7 +352,8 @@ impl Screen {
         toasts.draw_in(&self.toast_rows, &mut self.frame, &self.theme);
         // The screen of a read-only or dormant client may be smaller than the tab, whose own bar is then cut off.
         let own_bar = if self.is_interactive {
-            self.is_cropped.then_some(("IDLE", "any key", "fits the tab to this terminal again"))
+            self.is_cropped
+                .then_some(("IDLE", "any key", "fits the tab to this terminal again"))
         } else {
             Some(("WATCH", "q", "leave"))
         };

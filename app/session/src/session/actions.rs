@@ -101,6 +101,12 @@ impl Session {
         {
             return Some(invocation::reply(self.records.add_from_command(event, body, fields)));
         }
+        if let [first, text] = &*request.words
+            && first == crate::GUIDE_REQUEST
+        {
+            self.chrome.set_guide(text);
+            return Some(invocation::reply(Ok(String::new())));
+        }
         let mut i = match Invocation::parse(&request.words) {
             Ok(invocation) => invocation,
             Err(error) => return Some(invocation::failure(2, error.to_string())),

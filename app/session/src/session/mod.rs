@@ -161,6 +161,9 @@ impl Session {
         let mut model = Model::new(settings.name(), size);
         model.set_mode(settings.config().default_mode);
         model.set_frames(settings.frames());
+        if settings.is_guided() {
+            model.reserve_guide_row();
+        }
         let (state_file, previous) = resources.map(|r| (r.state, (r.link, r.was, r.held))).unzip();
         let (holder, reactor) = (previous.as_ref().map(|(link, ..)| link.clone()), event_loop.reactor());
         let panes = Panes::new(&settings, reactor.clone(), Some(event_loop.console()), holder.clone());

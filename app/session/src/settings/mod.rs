@@ -176,14 +176,18 @@ impl Settings {
     pub(crate) fn tool(&self) -> Option<&PaneSpec> {
         match self.temporary.as_ref()? {
             TemporarySession::Tool(spec) | TemporarySession::UnrecordedTool { spec, .. } => Some(&**spec),
-            TemporarySession::Console | TemporarySession::ConsoleWithEntries(_) => None,
+            TemporarySession::Console | TemporarySession::GuidedConsole(_) => None,
         }
+    }
+
+    pub(crate) fn is_guided(&self) -> bool {
+        matches!(self.temporary, Some(TemporarySession::GuidedConsole(_)))
     }
 
     /// Returns the entries that the command of a temporary console has added to the palette.
     pub(crate) fn palette_entries(&self) -> &[temporary::PaletteEntry] {
         match &self.temporary {
-            Some(TemporarySession::ConsoleWithEntries(entries)) => entries,
+            Some(TemporarySession::GuidedConsole(entries)) => entries,
             _ => &[],
         }
     }

@@ -9,7 +9,7 @@ use qd_diagnosis::{Basis, Condition, Detail, Endpoint, Entity, Fact, IncidentTra
 use crate::{conditions::SUBJECT_LABEL, observation::Context, outage::local_server, table::DEFAULTS};
 
 /// The start of the rules about a key-value store. The endpoint of such a condition is the store's own.
-const STORE_RULES: &str = "store-";
+pub(crate) const STORE_RULES: &str = "store-";
 /// A client logs the failure of a request up to this long after its cause has ended.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between updates of a condition's figures. History stores every update.
@@ -38,14 +38,22 @@ impl ReportedFacts {
                 subject.or_insert_with(|| format!("{} {endpoint}", entity.name));
             }
             let service = store_service(context, entity, &condition);
-            if service.as_ref().is_some_and(|service| service.short_name() != entity.name) {
+            if service
+                .as_ref()
+                .is_some_and(|service| service.short_name() != entity.name)
+            {
                 condition.service_name = Some(entity.name.clone());
             }
             let severity = condition.severity;
-            let fact = Fact::new(service.unwrap_or_else(|| entity.clone()), since, Detail::Condition(Arc::new(condition)));
+            let fact = Fact::new(
+                service.unwrap_or_else(|| entity.clone()),
+                since,
+                Detail::Condition(Arc::new(condition)),
+            );
             let is_current = |(old, updated): &&(Arc<Fact>, Timestamp)| {
                 let is_as_severe = matches!(&old.detail, Detail::Condition(it) if it.severity == severity);
-                let is_fresh = old.until.is_none() && old.entity == fact.entity && now.since(*updated) < REFRESH_INTERVAL;
+                let is_fresh =
+                    old.until.is_none() && old.entity == fact.entity && now.since(*updated) < REFRESH_INTERVAL;
                 **old == fact || is_as_severe && is_fresh
             };
             let kept = earlier.get(&id).filter(is_current).cloned();
@@ -63,21 +71,34 @@ impl ReportedFacts {
         Self(facts)
     }
 
-    /// Returns the link to the fault that kept the store at an endpoint from serving its clients at a time.
-    pub(crate) fn store_fault(&self, endpoint: &Endpoint, time: Timestamp) -> Option<Link> {
-        self.facts().find_map(|fact| {
-            let Detail::Condition(condition) = &fact.detail else {
-                return None;
-            };
-            let is_outage = condition.is_down && store_endpoint(condition) == Some(endpoint);
-            let is_in_time = fact.until.is_none_or(|until| time <= until.after(CLIENT_TIMEOUT));
-            (is_outage && is_in_time).then(|| Link::new(&condition.rule, &condition.key, Basis::Observed))
-        })
-    }
-
     pub(crate) fn facts(&self) -> impl Iterator<Item = &Arc<Fact>> {
         self.0.values().map(|(fact, _)| fact)
     }
+}
+
+/// Returns the link to the fault that kept the store at an address from serving its clients at a time.
+///
+/// A pane has reported that fault, or the store has logged it.
+pub(crate) fn store_fault(context: &Context<'_>, endpoint: &Endpoint, time: Timestamp) -> Option<Link> {
+    let server = match endpoint {
+        Endpoint::Tcp(address, None) => local_server(context, *address).map(|server| server.id.pid),
+        _ => None,
+    };
+    let is_about_store = |condition: &Condition| {
+        let culprit = condition.culprit.as_ref().and_then(|culprit| culprit.pid);
+        let is_logged = condition.rule.starts_with(STORE_RULES) && server.is_some() && culprit == server;
+        is_logged || store_endpoint(condition) == Some(endpoint)
+    };
+    let facts = context.reported.facts().chain(context.tracker.facts());
+    let faults = facts.filter_map(|fact| {
+        let Detail::Condition(condition) = &fact.detail else {
+            return None;
+        };
+        let is_in_time = fact.until.is_none_or(|until| time <= until.after(CLIENT_TIMEOUT));
+        (condition.is_down && is_in_time && is_about_store(condition)).then_some((fact.until, condition))
+    });
+    let (_, fault) = faults.min_by_key(|(until, _)| until.is_some())?;
+    Some(Link::new(&fault.rule, &fault.key, Basis::Observed))
 }
 
 fn store_endpoint(condition: &Condition) -> Option<&Endpoint> {

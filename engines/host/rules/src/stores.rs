@@ -30,7 +30,7 @@ const LOGGED: Rule = Rule {
 
 pub(crate) static NO_QUORUM: Rule = Rule {
     name: "store-no-quorum",
-    description: "An etcd member starts elections, and none has a winner",
+    description: "A member of etcd or of qd's own store finds no leader",
     severity: Error,
     advice: "Start the members that are down, or restore the network between them.",
     stops_service: true,
@@ -307,7 +307,11 @@ fn observation(context: &Context<'_>, rule: &'static Rule, summary: Text, member
     let mut names = Vec::from_iter(members.iter().map(name));
     names.dedup();
     observation.note(text!("Logged by {}.", list(names)));
-    let flag = if process.info.name == "etcd" { "etcd" } else { "redis" };
+    let flag = match process.info.name.as_str() {
+        "etcd" => "etcd",
+        "qd-kv" => "pd",
+        _ => "redis",
+    };
     let address = client_address(context, process).map_or("ADDRESS".to_owned(), |it| it.to_string());
     let address = qd_os::text::shell_quote(&address);
     let advice = match logged.fault {

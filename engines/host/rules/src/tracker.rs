@@ -13,6 +13,7 @@ use qd_host_model::{Change, Interval, Process, Sample};
 use crate::{
     conditions,
     observation::Observation,
+    reported::STORE_RULES,
     table::{Rule, SHORT_ONSET},
 };
 
@@ -304,6 +305,11 @@ impl Tracker {
     /// Applies the onset and clear times. A condition that has returned before must stay away for longer.
     fn advance(&mut self, sample: &Sample, incidents: &IncidentTracker) {
         let now = sample.uptime.as_secs_f64();
+        // A store's fault outlasts its clients' errors. Without it, the last of those would be a new finding.
+        let observed = self.entries.iter().filter(|entry| entry.is_observed);
+        let links = observed.flat_map(|entry| &entry.observation.condition.causes);
+        let is_store_fault = |link: &&Link| link.basis == Basis::Observed && link.rule.starts_with(STORE_RULES);
+        let store_faults = Vec::from_iter(links.filter(is_store_fault).cloned());
         self.entries.retain_mut(|entry| {
             let rule = entry.observation.rule;
             if entry.is_observed {
@@ -318,7 +324,8 @@ impl Tracker {
             }
             let (absent_since, _) = *entry.absent_since.get_or_insert((now, sample.time));
             let clear = || rule.clear.max(incidents.recovery_time(&entry.observation.condition));
-            entry.is_active && now - absent_since < clear().as_secs_f64()
+            let is_named = |link: &Link| link.rule == rule.name && link.key == entry.observation.condition.key;
+            entry.is_active && (now - absent_since < clear().as_secs_f64() || store_faults.iter().any(is_named))
         });
     }
 }

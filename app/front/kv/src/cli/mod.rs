@@ -12,6 +12,7 @@ mod locate;
 mod redis;
 mod serve;
 mod snapshot;
+mod state_log;
 mod status;
 mod store;
 mod volume;

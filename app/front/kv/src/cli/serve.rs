@@ -19,6 +19,7 @@ use qd_kv_wire::tls::{Acceptor, Tls};
 
 use super::{
     args::{RecoverArgs, ServeArgs},
+    state_log::StateLog,
     volume::VolumeRecord,
 };
 
@@ -147,6 +148,7 @@ fn cannot_serve(cluster: &Cluster, cause: impl std::fmt::Display) -> Failure {
 /// Fails if the cluster refuses the node, or its directory disappears.
 fn monitor(cluster: &Cluster, others: Option<&RemoteNodes>, ended: &AtomicBool) -> Result<(), Failure> {
     let (mut failures, mut is_waiting) = (std::collections::BTreeMap::new(), false);
+    let mut state_log = StateLog::default();
     while !ended.load(Ordering::Relaxed) {
         cluster
             .check_directory()
@@ -159,6 +161,9 @@ fn monitor(cluster: &Cluster, others: Option<&RemoteNodes>, ended: &AtomicBool) 
             _ => {}
         }
         is_waiting = pending.is_some();
+        if !is_waiting {
+            state_log.check(cluster);
+        }
         for node in &cluster.settings().members {
             match cluster.state(*node) {
                 MemberState::Failed(why) if failures.get(node) != Some(&why) => {

@@ -21,6 +21,9 @@ pub(crate) enum VmCommand {
     Run(Box<RunArgs>),
     /// Boot the built-in guest, a small shell that needs no files.
     Demo {
+        /// VM name (default: demo)
+        #[arg(long, value_name = "ID")]
+        id: Option<String>,
         #[command(flatten)]
         engine: EngineArgs,
         #[command(flatten)]

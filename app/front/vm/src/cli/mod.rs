@@ -47,7 +47,7 @@ impl qd_command::Command for VmCommands {
                     run::run(cli, &disk::prepare(*a)?)
                 }
             }
-            VmCommand::Demo { engine, place } => run::demo(cli, engine, &place),
+            VmCommand::Demo { id, engine, place } => run::demo(cli, id.as_deref(), engine, &place),
             VmCommand::Linux(a) => run::linux(cli, a),
             VmCommand::Jail(a) => jail::run(&a),
             VmCommand::Jailed(a) => jail::run_jailed(&a),

@@ -158,12 +158,17 @@ pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
     Ok(file)
 }
 
-pub(super) fn demo(cli: &Cli, engine: EngineArgs, place: &PlacementArgs) -> Result<(), Failure> {
+pub(super) fn demo(cli: &Cli, id: Option<&str>, engine: EngineArgs, place: &PlacementArgs) -> Result<(), Failure> {
+    check_name(id)?;
     if pane::should_open(place.headless) {
-        return open_pane(cli, place, &[engine.setting()]);
+        return open_pane(cli, place, &[engine.setting(), ("id", id.map(str::to_owned))]);
+    }
+    if id.is_some() {
+        // The model of services reads the guest's name from the arguments of such a process.
+        qd_command::set_server_name(c"qd-vm");
     }
     let demo = Demo::new().map_err(Failure::failed)?;
-    headless("demo", OnReboot::Stop, None, |vm| {
+    headless(id.unwrap_or("demo"), OnReboot::Stop, None, |vm| {
         vm.set_engine(engine.choice());
         boot(vm, demo.config().into())
     })

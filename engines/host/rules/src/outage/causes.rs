@@ -143,21 +143,26 @@ impl Search<'_> {
         Some(infer(found, cause))
     }
 
-    /// Links an error to the fault that a pane reports of the store at its address. Returns whether there is one.
+    /// Links an error to the fault of the store at its address. Returns whether there is one.
     fn link_store_fault(&self, found: &mut [Observation]) -> bool {
         // A store that refuses connections is not the one that a pane has seen, or its state is outdated.
         let target = self.target().filter(|_| self.error.class != ErrorClass::Refused);
         let Some(target @ Target::Tcp(address, _)) = target else {
             return false;
         };
-        let Some(link) = self.context.reported.store_fault(&target.endpoint(), self.time) else {
+        let Some(link) = crate::reported::store_fault(self.context, &target.endpoint(), self.time) else {
             return false;
         };
         let failure = match self.error.class {
             ErrorClass::TimedOut => CallFailure::TimedOut,
             _ => CallFailure::Rejected,
         };
-        self.mark_edge(found, target.endpoint(), super::local_server(self.context, address), failure);
+        self.mark_edge(
+            found,
+            target.endpoint(),
+            super::local_server(self.context, address),
+            failure,
+        );
         let causes = &mut found[self.effect].condition.causes;
         if !causes.contains(&link) {
             causes.push(link);

@@ -1,0 +1,196 @@
+//! The line that names a newcomer's next key. It follows from the state of the shop and the focused pane.
+
+use std::{
+    sync::mpsc::{Receiver, RecvTimeoutError},
+    time::Duration,
+};
+
+use qd_command::{Cli, Failure, session::current_session};
+use qd_proto::{ActionRequest, Purpose, ServerMsg};
+use qd_session::GUIDE_REQUEST;
+use qd_sockets::SocketDir;
+use serde_json::Value;
+
+use super::{
+    SESSION, Scenario,
+    visitors::{Phase, Progress},
+};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// A row of `qd action list-panes`.
+struct ListedPane {
+    kind: String,
+    tab: i64,
+    is_focused: bool,
+    is_floating: bool,
+    left: i64,
+    right: i64,
+    top: i64,
+}
+
+impl ListedPane {
+    fn from_json(row: &Value) -> Self {
+        let number = |name: &str| row[name].as_i64().unwrap_or_default();
+        Self {
+            kind: row["kind"].as_str().unwrap_or_default().to_owned(),
+            tab: number("tab_position"),
+            is_focused: row["focused"] == true,
+            is_floating: row["floating"] == true,
+            left: number("x"),
+            right: number("x") + number("columns"),
+            top: number("y"),
+        }
+    }
+
+    /// Returns the arrow that moves the focus from this pane towards another.
+    fn arrow_to(&self, other: &Self) -> char {
+        if other.left >= self.right {
+            '\u{2192}'
+        } else if other.right <= self.left {
+            '\u{2190}'
+        } else if other.top > self.top {
+            '\u{2193}'
+        } else {
+            '\u{2191}'
+        }
+    }
+}
+
+pub(super) struct Guide {
+    scenario: Scenario,
+    /// The keys that open the menu.
+    leader: String,
+    has_map: bool,
+}
+
+impl Guide {
+    pub(super) fn new(cli: &Cli, scenario: Scenario) -> Result<Self, Failure> {
+        let leader = crate::connect::load_config(cli)?.keymap.leader();
+        let leader = leader.map_or_else(|| "leader".to_owned(), |key| key.to_string());
+        // An outer session takes the first press.
+        let presses = if current_session().is_some() { " twice," } else { "" };
+        Ok(Self {
+            scenario,
+            leader: format!("{leader}{presses}"),
+            has_map: cli.fronts.kind("service").is_some(),
+        })
+    }
+
+    /// Updates the session's guide until the sender of `stop` is dropped.
+    pub(super) fn run(&self, sockets: &SocketDir, progress: &Progress, stop: &Receiver<()>) {
+        let request = |words: &[&str]| {
+            let request = ActionRequest {
+                words: words.iter().map(|word| (*word).to_owned()).collect(),
+                cwd: None,
+                from_pane: None,
+            };
+            match sockets.ask(SESSION, Purpose::Action(request)) {
+                Ok(ServerMsg::Action(reply)) if reply.status == 0 => Some(reply.output),
+                _ => None,
+            }
+        };
+        let mut shown = String::new();
+        while stop.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let listed = request(&["list-panes", "--json"]).unwrap_or_default();
+            let rows: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
+            let panes = Vec::from_iter(rows.iter().map(ListedPane::from_json));
+            let text = self.text(progress.phase(), &panes);
+            if text != shown && request(&[GUIDE_REQUEST, &text]).is_some() {
+                shown = text;
+            }
+        }
+    }
+
+    /// Returns the line, in which backticks enclose keys. With the default leader it fits into 80 columns.
+    fn text(&self, phase: Phase, panes: &[ListedPane]) -> String {
+        let leader = &self.leader;
+        match phase {
+            Phase::Healthy => "Visitors are shopping. In a few seconds, something will break.".to_owned(),
+            Phase::Failing if self.has_map => self.next_step(panes),
+            Phase::Failing => match self.scenario {
+                Scenario::Store => "Checkouts fail. Find the cause in the shell, where `cat README` helps.".to_owned(),
+                Scenario::Config => {
+                    "The shop is down. Find the cause in the shell, where `cat README` helps.".to_owned()
+                }
+            },
+            Phase::Recovered => format!("Solved! `{leader} R` saves the write-up. `{leader} p` and \"demo\" has more."),
+        }
+    }
+
+    fn next_step(&self, panes: &[ListedPane]) -> String {
+        let leader = &self.leader;
+        let map = panes.iter().find(|pane| pane.kind == "service");
+        let focused = panes.iter().find(|pane| pane.is_focused);
+        let (Some(map), Some(focused)) = (map, focused) else {
+            return "Checkouts fail. `qd map shop` in a shell opens the shop's tab.".to_owned();
+        };
+        if focused.is_floating {
+            return match self.scenario {
+                Scenario::Store => "qd shows the exact command, asks first, and then watches the traffic.",
+                Scenario::Config => "Put the missing comma back after \"USD\", then save and leave the editor.",
+            }
+            .to_owned();
+        } else if focused.tab != map.tab {
+            return format!("Checkouts fail. `{leader} {}` goes to the shop's tab.", map.tab);
+        }
+        let (observation, next_kind, next_name) = match (self.scenario, focused.kind.as_str()) {
+            (Scenario::Store, "service") => ("Checkouts fail.", "traffic", "the shop's requests"),
+            (Scenario::Store, "traffic") => ("Only POST /checkout fails.", "logs", "the shop's log"),
+            (Scenario::Store, "logs") => ("The shop cannot save its carts.", "kv", "their store"),
+            (Scenario::Store, "kv") => {
+                return "Two of three nodes are down. `;` and then `r` restarts the store.".to_owned();
+            }
+            (Scenario::Store, _) => ("Checkouts fail.", "kv", "the store"),
+            (Scenario::Config, "logs" | "files") => {
+                return "An edit has broken shop.json. `;` and then `e` opens it at that line.".to_owned();
+            }
+            (Scenario::Config, _) => ("The shop is down.", "logs", "its log"),
+        };
+        match panes.iter().find(|pane| pane.tab == map.tab && pane.kind == next_kind) {
+            Some(next) => format!(
+                "{observation} `{leader} {}` leads to {next_name}.",
+                focused.arrow_to(next)
+            ),
+            None => format!("{observation} Select the shop on the map, and the other panes follow it."),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_arrows_lead_from_the_map_through_the_log_to_the_store() {
+        let guide = Guide {
+            scenario: Scenario::Store,
+            leader: "Ctrl-Space".to_owned(),
+            has_map: true,
+        };
+        let layout = [
+            ("terminal", 1, 1, 2, 158),
+            ("service", 2, 1, 2, 158),
+            ("traffic", 2, 1, 9, 78),
+            ("kv", 2, 81, 9, 78),
+            ("logs", 2, 1, 22, 158),
+        ];
+        for (focus, keys) in [
+            ("terminal", "`Ctrl-Space 2`"),
+            ("service", "`Ctrl-Space \u{2193}`"),
+            ("traffic", "`Ctrl-Space \u{2193}`"),
+            ("logs", "`Ctrl-Space \u{2191}`"),
+            ("kv", "`r`"),
+        ] {
+            let panes = layout.map(|(kind, tab, x, y, columns)| {
+                ListedPane::from_json(&json!({
+                    "kind": kind, "tab_position": tab, "focused": kind == focus, "x": x, "y": y, "columns": columns,
+                }))
+            });
+            let text = guide.text(Phase::Failing, &panes);
+            assert!(text.contains(keys) && text.chars().count() < 80, "{text}");
+        }
+    }
+}
