@@ -76,6 +76,13 @@ fn affected_entity(step: &Step, groups: &BTreeMap<Entity, Service>) -> Option<En
     server.or(is_service.then_some(&step.entity)).cloned()
 }
 
+/// Returns whether a service repeats an error that is not its clients' fault.
+fn logs_errors(finder: &ServiceFinder<'_>, entity: &Entity) -> bool {
+    let is_error = |detail: &Detail| matches!(detail, Detail::Logged(errors) if !errors.is_rejection);
+    let mut own = current_facts(finder).filter(|fact| fact.entity == *entity);
+    own.any(|fact| matches!(&fact.detail, Detail::Condition(condition) if condition.evidence.iter().any(is_error)))
+}
+
 /// Adds the requests in each service's logs.
 pub(crate) fn add_requests(finder: &ServiceFinder<'_>, groups: &mut BTreeMap<Entity, Service>) {
     let mut served = BTreeMap::<&Entity, Vec<&Requests>>::new();
@@ -90,7 +97,11 @@ pub(crate) fn add_requests(finder: &ServiceFinder<'_>, groups: &mut BTreeMap<Ent
         let Some((service, requests)) = groups.get_mut(entity).zip(total) else {
             continue;
         };
-        let failed = requests.failed_percent().map(|_| requests.failed);
+        // A program may log its successes in one file and its tracebacks in another.
+        let may_miss_failures =
+            requests.failed == 0 && requests.source == RequestSource::OwnLog && logs_errors(finder, entity);
+        let failed = requests.failed_percent().filter(|_| !may_miss_failures);
+        let failed = failed.map(|_| requests.failed);
         let source = match requests.source {
             RequestSource::AccessLog => WorkSource::Log,
             _ => WorkSource::OwnLog,

@@ -427,6 +427,7 @@ mod tests {
                 Some(50.0),
             ),
             (&["INFO GET / 200", "ERROR cannot reach the store"], None),
+            (&["INFO GET / 200", "WARN GET /cart failed"], None),
         ] {
             let file = tempfile::NamedTempFile::new().unwrap();
             let text = String::from_iter(lines.iter().map(|line| format!("2027-01-01T08:00:00Z {line}\n")));

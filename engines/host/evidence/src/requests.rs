@@ -61,6 +61,13 @@ impl RequestOutcome {
         (!is_traffic_output(entry)).then_some(outcome)
     }
 
+    /// Returns whether an entry below the level of errors reports that a request failed. A retry may have saved it.
+    #[must_use]
+    pub fn is_possible_failure(entry: &ScannedEntry<'_>) -> bool {
+        let is_below_error = entry.level().is_some_and(|level| level < Severity::Error);
+        is_below_error && contains(entry.raw(), b" failed") && entry.http_status().is_none() && names_request(entry)
+    }
+
     /// Returns the HTTP status, if the entry has one.
     #[must_use]
     pub fn status(self) -> Option<u16> {
@@ -102,6 +109,8 @@ fn names_request(entry: &ScannedEntry<'_>) -> bool {
 pub(crate) enum WorkMessage {
     /// See [`RequestOutcome::Failed`]. It has the hash of its route.
     FailedRequest(u64),
+    /// See [`RequestOutcome::is_possible_failure`].
+    PossibleFailure,
     /// A success or failure that the catalogue knows among the program's messages.
     Succeeded,
     Failed,
@@ -210,6 +219,7 @@ impl RequestTally {
                 self.source.get_or_insert(RequestSource::OwnLog);
                 self.failure_messages.add(event);
             }
+            (None, Some(WorkMessage::PossibleFailure)) => self.other_errors.add(event),
             (None, None) if is_error && self.source.is_some() => self.other_errors.add(event),
             (None, None) => {}
         }
@@ -406,6 +416,12 @@ mod tests {
         assert_eq!((found.failed_percent(), found.are_succeeding()), (None, false));
         let found = totals(20, |_| SUCCESS.to_owned()).unwrap();
         assert_eq!((found.failed_percent(), found.are_succeeding()), (Some(0.0), true));
+    }
+
+    #[test]
+    fn a_failure_that_is_only_a_warning_makes_the_share_unknown() {
+        let found = totals(20, |_| SUCCESS.to_owned() + &FAILURE.replace("ERROR", "WARN")).unwrap();
+        assert_eq!((found.failed_percent(), found.are_succeeding()), (None, false));
     }
 
     #[test]

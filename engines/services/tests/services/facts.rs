@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{
-    Call, CallFailure, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Requests, Window, build, diagnose,
+    Call, CallFailure, Condition, Detail, Endpoint, Entity, EntityKind, Fact, LoggedErrors, RequestSource, Requests,
+    Window, build, diagnose,
 };
 use qd_services::{Service, ServiceFinder, Services, Work, WorkSource};
 
@@ -68,6 +69,20 @@ fn a_share_of_failures_needs_both_counts() {
     assert_eq!(share(0, 120), None);
     let idle = Work::from_counts(WorkSource::Probe, Duration::from_secs(1), 0, Some(0));
     assert_eq!(idle.failure_share(), None);
+}
+
+#[test]
+fn errors_in_another_log_make_the_share_unknown_unless_an_access_log_counts() {
+    let share = |source| {
+        let requests = Detail::Serves(build!(Requests { succeeded: 60, source }));
+        let evidence = vec![Detail::Logged(LoggedErrors::default())];
+        let errors = Detail::Condition(Arc::new(build!(Condition { evidence })));
+        let services = services(vec![("shop", requests), ("shop", errors)]);
+        let work = services.by_entity(&unit("shop")).unwrap().work;
+        work.failure_share().map(|share| share.value)
+    };
+    assert_eq!(share(RequestSource::OwnLog), None);
+    assert_eq!(share(RequestSource::AccessLog), Some(0.0));
 }
 
 #[test]

@@ -65,10 +65,12 @@ impl ParsedRequests {
     pub(super) fn add(&mut self, entry: &ScannedEntry<'_>, end: Timestamp) {
         let outcome = RequestOutcome::from_entry(entry);
         let status = outcome.and_then(RequestOutcome::status);
-        if entry.level() >= Some(Severity::Error) && entry.http_status().is_none() {
+        let is_possible_failure = RequestOutcome::is_possible_failure(entry);
+        let is_error = entry.level() >= Some(Severity::Error) && entry.http_status().is_none();
+        if is_error || is_possible_failure {
             self.last_error = Some(end);
         }
-        if outcome == Some(RequestOutcome::Failed) {
+        if outcome == Some(RequestOutcome::Failed) || is_possible_failure {
             self.last_failed_request = Some(end);
         }
         self.requests.extend(outcome.and_then(|_| request(entry, status, end)));

@@ -76,6 +76,7 @@ impl Outcome {
             _ if self.request == Some(RequestOutcome::Failed) && self.failure.is_some() => {
                 Some(WorkMessage::failed_request(entry))
             }
+            _ if RequestOutcome::is_possible_failure(entry) => Some(WorkMessage::PossibleFailure),
             _ => None,
         };
         let error = match status {
