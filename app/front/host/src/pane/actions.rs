@@ -24,6 +24,7 @@ pub(super) const NO_ROW: &str = "no row is selected";
 pub(super) enum Action {
     Describe,
     FollowTop,
+    ShowEnded,
     Sort,
     ToggleTree,
     ShowPanel(usize),
@@ -114,8 +115,27 @@ impl HostView {
         all
     }
 
+    /// Returns whether the selected row stands for several ended findings.
+    fn is_fold_selected(&self, cx: &Context) -> bool {
+        let state = self.state().filter(|_| cx.tab() == FINDINGS && !cx.is_detail_open());
+        let fold = state.and_then(|state| self.lists[FINDINGS].rows(state).fold.as_ref());
+        fold.zip(selected_item(cx))
+            .is_some_and(|(fold, item)| fold.count > 1 && fold.key == item.key())
+    }
+
+    /// Lists each ended finding, or folds them into one line. Returns whether that is a change.
+    pub(super) fn show_ended(&mut self, is_shown: bool) -> bool {
+        let list = &mut self.lists[FINDINGS];
+        list.invalidate();
+        self.version += 1;
+        mem::replace(&mut list.shows_ended, is_shown) != is_shown
+    }
+
     /// Returns the action of Enter where it does not open the details.
     fn enter_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
+        if self.is_fold_selected(cx) {
+            return Some(ActionSpec::new("Enter", "list the ended findings", Action::ShowEnded).hint("list"));
+        }
         let members = |scope, label| ("show its processes", "processes", Action::ShowMembers(scope, label));
         let cgroup_members = |path: &Arc<str>| members(Scope::Cgroup(Arc::clone(path)), format!("cgroup {path}"));
         let process = || self.selected_process(cx).ok().map(Action::ShowProcess);
@@ -168,6 +188,13 @@ impl HostView {
         match action {
             Action::Describe => cx.focus_detail(),
             Action::FollowTop => _ = self.change_list(tab, cx),
+            Action::ShowEnded => {
+                // The list has more room once the selection no longer follows the first row.
+                if let Some(key) = selected_item(cx).map(Item::key) {
+                    cx.select(key);
+                }
+                self.show_ended(true);
+            }
             Action::Sort => self.sort_by_next_column(cx),
             Action::ToggleTree => {
                 // The selection stays on its row, whose place in the tree is the point of the switch.

@@ -239,8 +239,10 @@ impl HostView {
             out.table = area;
             return out;
         }
+        let rows = self.lists[FINDINGS].rows(state);
         let list = ProblemList {
-            table: &self.lists[FINDINGS].rows(state).table,
+            table: &rows.table,
+            fold: rows.fold.as_ref().filter(|_| !cx.is_detail_open()),
             facts: &self.facts,
             clock: TimeContext::local(state.sample.time),
             selected: cx.selected_index(),

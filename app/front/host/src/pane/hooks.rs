@@ -33,7 +33,9 @@ impl HostView {
         let found = state.findings.iter().filter(is_reported);
         if let Some(finding) = found.max_by_key(|finding| finding.since) {
             let key = Item::Finding(Arc::clone(finding)).key();
+            let has_ended = finding.ended.is_some();
             self.revealed = None;
+            self.show_ended(has_ended);
             cx.show_tab(FINDINGS);
             cx.select(key);
             cx.focus_detail();

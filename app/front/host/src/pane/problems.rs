@@ -7,11 +7,11 @@ use qd_host_model::Finding;
 use qd_host_tables::{Item, Row, Table, culprit_label};
 use qd_kit::{Line, format, line};
 use qd_os::text::escape_line;
-use qd_ui::{Role, width};
+use qd_ui::{Role, fit, width};
 
 use super::{
     overview::{line_width, wrapped},
-    rows::{finding_mark, severity_role},
+    rows::{EndedFold, finding_mark, severity_role},
 };
 
 /// The most effects in a tree. The details have all.
@@ -147,6 +147,7 @@ pub(super) struct Entry {
 
 pub(super) struct ProblemList<'a> {
     pub(super) table: &'a Table,
+    pub(super) fold: Option<&'a EndedFold>,
     pub(super) facts: &'a HostFacts,
     pub(super) clock: TimeContext,
     pub(super) selected: usize,
@@ -174,7 +175,7 @@ impl ProblemList<'_> {
     fn append_origin(&self, lines: &mut [Line], row: &Row<'_>, finding: &Finding) -> Option<String> {
         let time = finding.ended.map_or_else(
             || format!("since {}", row.named_text("since")),
-            |at| format!("ended {}", format::clock(at)),
+            |at| format!("until {}", format::clock(at)),
         );
         let text =
             escape_line(&Vec::from_iter(finding.culprit.iter().map(culprit_label).chain([time])).join(" \u{b7} "));
@@ -185,6 +186,18 @@ impl ProblemList<'_> {
             }
         }
         Some(text)
+    }
+
+    /// Returns the line of the ended findings, of which `last` ended last.
+    fn fold_line(&self, fold: &EndedFold, last: &Finding) -> Line {
+        let count = format::plural(fold.count as u64, "finding");
+        let which = if fold.count == 1 { "" } else { ", the last" };
+        let time = format::clock(last.ended.unwrap_or(last.since));
+        let text = format!(
+            "\u{25b8} {count} ended{which} at {time}: {}",
+            escape_line(&last.summary)
+        );
+        line(fit(&text, self.columns.into(), "\u{2026}"), Role::TextDim)
     }
 
     /// Returns a finding's whole headline, and for the selected one as much more as fits in `rows`.
@@ -198,6 +211,9 @@ impl ProblemList<'_> {
         else {
             return Vec::new();
         };
+        if let Some(fold) = self.fold.filter(|fold| fold.key == row.item.key()) {
+            return vec![self.fold_line(fold, finding)];
+        }
         let is_expanded = index == self.selected && self.is_expanded;
         let diagnosis = (is_expanded && finding.ended.is_none())
             .then(|| self.facts.diagnosis(finding))

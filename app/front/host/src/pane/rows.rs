@@ -38,6 +38,8 @@ pub(super) struct List {
     pub(super) origin: Option<Origin>,
     /// The selected item and its index. It stays listed when the state lacks it, so that keys do not hit another row.
     pub(super) kept: Option<(usize, Item)>,
+    /// Whether the user has opened the line of the ended findings.
+    pub(super) shows_ended: bool,
     /// Whether the tab's columns fit `rows`.
     pub(super) is_measured: bool,
     /// The facts behind the state, which only the list of services needs.
@@ -53,6 +55,7 @@ impl List {
             filter_text: String::new(),
             origin: None,
             kept: None,
+            shows_ended: false,
             is_measured: false,
             facts: HostFacts::default(),
             rows: OnceCell::new(),
@@ -66,7 +69,13 @@ impl List {
     /// Returns the rows, which are built on the first request after [`List::invalidate`].
     pub(super) fn rows(&self, state: &Arc<HostState>) -> &Rows {
         self.rows.get_or_init(|| {
-            let mut table = crate::table(self.kind, state, &self.facts, &self.query);
+            let mut query = self.query.clone();
+            let fold = self.fold(state);
+            if let Some(fold) = &fold {
+                // The ended findings come last, and the first of them stands for all.
+                query.limit = Some(state.findings.len() - fold.count + 1);
+            }
+            let mut table = crate::table(self.kind, state, &self.facts, &query);
             let is_missing = |item: &Item| match item {
                 Item::Process(process) => {
                     process.id.since_boot() <= state.sample.uptime && state.sample.process(process.id).is_none()
@@ -76,7 +85,24 @@ impl List {
             if let Some((index, item)) = self.kept.clone().filter(|(_, item)| is_missing(item)) {
                 table.insert(index, item);
             }
-            Rows { table }
+            Rows { table, fold }
+        })
+    }
+
+    /// Returns the line of the ended findings, unless the user has opened it, or has filtered or sorted the list.
+    fn fold(&self, state: &HostState) -> Option<EndedFold> {
+        let is_plain = self.filter_text.is_empty() && self.query.sort.is_empty();
+        if self.kind != TableKind::Findings || self.shows_ended || !is_plain {
+            return None;
+        }
+        let ended = state
+            .findings
+            .iter()
+            .rev()
+            .take_while(|finding| finding.ended.is_some());
+        Some(EndedFold {
+            count: ended.clone().count(),
+            key: Item::Finding(Arc::clone(ended.last()?)).key(),
         })
     }
 
@@ -89,8 +115,16 @@ impl List {
     }
 }
 
+/// The one line that stands for the ended findings.
+pub(super) struct EndedFold {
+    pub(super) count: usize,
+    /// The key of its row, which is that of the finding that ended last.
+    pub(super) key: String,
+}
+
 pub(super) struct Rows {
     pub(super) table: Table,
+    pub(super) fold: Option<EndedFold>,
 }
 
 impl RowSource<Selection> for Rows {
@@ -198,7 +232,7 @@ fn cell_text(kind: TableKind, row: &TableRow<'_>, column: &Column) -> String {
 
 pub(super) fn finding_mark(finding: &Finding) -> &'static str {
     match finding.severity {
-        _ if finding.ended.is_some() => "\u{2713}",
+        _ if finding.ended.is_some() => "ended:",
         Severity::Error | Severity::Fatal => "\u{2717}",
         Severity::Warn => "!",
         _ => "info:",

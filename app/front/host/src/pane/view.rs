@@ -181,7 +181,12 @@ impl View for HostView {
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {
-        self.lists.get(cx.tab()).is_some_and(|list| list.filter_text.is_empty()) && self.return_to_origin(cx)
+        let is_unfiltered = self.lists.get(cx.tab()).is_some_and(|list| list.filter_text.is_empty());
+        if is_unfiltered && cx.tab() == FINDINGS && self.show_ended(false) {
+            self.change_list(FINDINGS, cx);
+            return true;
+        }
+        is_unfiltered && self.return_to_origin(cx)
     }
 
     fn rows(&self, tab: usize) -> Vec<Row<Selection>> {
