@@ -6,11 +6,12 @@ use std::{
         linux::net::SocketAddrExt,
         unix::net::{SocketAddr, UnixListener, UnixStream},
     },
+    path::PathBuf,
     time::UNIX_EPOCH,
 };
 
 use qd_os::access::Access;
-use qd_pane::service::{CONNECT_REQUEST, RECORD_REQUEST};
+use qd_pane::service::{CONNECT_REQUEST, FLUSH_REQUEST, RECORD_REQUEST};
 use qd_proto::{ActionRequest, Purpose, ServerMsg};
 
 use crate::session;
@@ -43,6 +44,11 @@ pub fn record(event: &str, body: &str, fields: &[(&str, &str)]) -> bool {
     let fields = Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={value}")));
     let words = [RECORD_REQUEST, event, body].into_iter();
     request(&Vec::from_iter(words.chain(fields.iter().map(String::as_str)))).is_some()
+}
+
+/// Brings the recording of the session in whose pane this command runs up to date, and returns its path.
+pub fn flushed_recording() -> Option<PathBuf> {
+    request(&[FLUSH_REQUEST]).map(PathBuf::from)
 }
 
 /// Returns a stream to a service. There is none outside a session or in an older one, nor from other namespaces or a

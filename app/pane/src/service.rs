@@ -4,7 +4,7 @@ use std::{io, os::unix::net::UnixStream, path::Path, sync::Arc};
 
 use qd_bus::Outlet;
 use qd_core::{Record, Timestamp};
-use qd_recorder::Redaction;
+use qd_recorder::{Reader, Redaction};
 
 use crate::Refused;
 
@@ -15,6 +15,9 @@ pub const CONNECT_REQUEST: &str = "\0connect";
 /// The first word of the request that adds a record to the session's own. The event's name and the body follow, and then
 /// each field as `NAME=VALUE`. Like [`CONNECT_REQUEST`], it is no action.
 pub const RECORD_REQUEST: &str = "\0record";
+
+/// The request that writes the session's pending data to its recording, and returns that file's path. It is no action.
+pub const FLUSH_REQUEST: &str = "\0flush";
 
 crate::extension! {
     /// A source of the session's data for the commands in its shells.
@@ -38,10 +41,44 @@ crate::extension! {
 /// A bundle, and a time in it.
 pub type BundleTime<'a> = (&'a Path, Timestamp);
 
-crate::extension! {
-    /// The source of the Markdown that the action `report` writes.
-    ReportSource {
-        /// Returns the redacted report on a time in a bundle, or else on the present.
-        render: fn(Option<BundleTime<'_>>, &Redaction) -> Result<String, Refused>,
+/// Returns the redacted write-up of a session's incidents, followed by the report.
+pub type RenderWriteUp = fn(&WriteUpRequest<'_>, &Redaction) -> Result<String, Refused>;
+
+/// The subject of a write-up.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct WriteUpRequest<'a> {
+    /// The session's recording, which has been flushed, or the reason why it cannot be read.
+    pub recording: Option<Result<&'a Reader, &'a str>>,
+    /// The bundle and the time cursor, if that is in the past.
+    pub past: Option<BundleTime<'a>>,
+    /// The selected range of time, if there is one.
+    pub range: Option<(Timestamp, Timestamp)>,
+    /// The start of the bundle that goes with it.
+    pub bundle_start: Option<Timestamp>,
+}
+
+/// The source of the Markdown that the action `report` writes.
+#[non_exhaustive]
+pub struct ReportSource {
+    /// Returns the redacted report on a time in a bundle, or else on the present.
+    pub render: fn(Option<BundleTime<'_>>, &Redaction) -> Result<String, Refused>,
+    /// Replaces `render` in a session.
+    pub write_up: Option<RenderWriteUp>,
+}
+
+impl ReportSource {
+    /// Creates a source without a write-up.
+    pub const fn new(render: fn(Option<BundleTime<'_>>, &Redaction) -> Result<String, Refused>) -> Self {
+        Self { render, write_up: None }
+    }
+
+    /// Adds the write-up.
+    #[must_use]
+    pub const fn with_write_up(mut self, write_up: RenderWriteUp) -> Self {
+        self.write_up = Some(write_up);
+        self
     }
 }
+
+impl crate::Extension for ReportSource {}

@@ -8,7 +8,11 @@ use qd_host_model::{Change, Finding, HostState};
 use qd_os::text::escape_line;
 use qd_redact::Redactor;
 
-use crate::{HostFacts, verdict_headline};
+use crate::{
+    HostFacts,
+    markdown::{code_block, code_span},
+    verdict_headline,
+};
 
 /// The notice of a state that was recorded without the evidence of outages.
 pub(crate) const RESOURCES_ONLY: &str =
@@ -147,15 +151,6 @@ impl PostMortem {
     }
 }
 
-/// Returns a run of backticks that is longer than any in `text`.
-fn fence(text: &str, min_length: usize) -> String {
-    "`".repeat(
-        text.split(|c| c != '`')
-            .map(|run| run.len() + 1)
-            .fold(min_length, usize::max),
-    )
-}
-
 struct Page<'a> {
     rules: &'a Redactor,
     clock: TimeContext,
@@ -172,21 +167,14 @@ impl Page<'_> {
     }
 
     fn code(&self, text: &str) -> String {
-        let text = self.text(text);
-        let (fence, padding) = (
-            fence(&text, 1),
-            if text.is_empty() || text.contains('`') { " " } else { "" },
-        );
-        format!("{fence}{padding}{text}{padding}{fence}")
+        code_span(&self.text(text))
     }
 
     fn block(&mut self, lines: Vec<String>, if_empty: &str) {
-        let text = lines.join("\n");
-        let fence = fence(&text, 3);
         self.parts.push(if lines.is_empty() {
             if_empty.to_owned()
         } else {
-            format!("{fence}text\n{text}\n{fence}")
+            code_block("text", &lines.join("\n"))
         });
     }
 

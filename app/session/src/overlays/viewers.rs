@@ -12,6 +12,33 @@ pub(crate) fn output(action: &Action, text: &str) -> OpenOverlay {
     Purpose::View.with(Viewer::new(action.name(), lines.collect()))
 }
 
+/// Shows the paths of a report and its bundle, and then the Markdown as it is, so that a copy is valid.
+pub(crate) fn report(files: &str, page: &str) -> OpenOverlay {
+    let mut lines = Vec::from_iter(files.lines().map(|line| ViewerLine::new(line, Role::TextInfo)));
+    lines.extend((!page.is_empty()).then(|| ViewerLine::new("", Role::Text)));
+    // The fence and the language of the open code block.
+    let mut block: Option<(&str, &str)> = None;
+    for line in page.lines() {
+        let text = line.trim_start();
+        let role = match block {
+            Some((fence, _)) if text == fence => {
+                block = None;
+                Role::TextDim
+            }
+            Some((_, "diff")) if text.starts_with('+') => Role::DiffAdded,
+            Some((_, "diff")) if text.starts_with('-') => Role::DiffRemoved,
+            None if text.starts_with("```") => {
+                block = Some(text.split_at(text.len() - text.trim_start_matches('`').len()));
+                Role::TextDim
+            }
+            None if text.starts_with('#') => Role::PaneTitle,
+            _ => Role::Text,
+        };
+        lines.push(ViewerLine::new(line, role));
+    }
+    Purpose::View.with(Viewer::new("report", lines))
+}
+
 pub(crate) fn help(keymap: &Keymap) -> OpenOverlay {
     let mut lines = Vec::new();
     let mut push = |text: String, role: Role| lines.push(ViewerLine::new(text, role));

@@ -9,7 +9,7 @@ use std::{
 
 use qd_core::Cursor;
 use qd_mux::Model;
-use qd_pane::service::ReportSource;
+use qd_pane::service::{ReportSource, WriteUpRequest};
 
 use super::{Records, export::write_whole, redaction};
 use crate::{
@@ -53,29 +53,61 @@ fn reserve(dir: &Path, stem: &str) -> io::Result<(ReservedFile, ReservedFile)> {
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
+/// The result of the action `report`.
+pub(crate) struct WrittenReport {
+    /// A line for each of the two files, with its path or its error.
+    pub(crate) files: String,
+    /// The Markdown, if it was written.
+    pub(crate) page: Option<String>,
+    has_failed: bool,
+}
+
+impl WrittenReport {
+    /// Returns the output of the command.
+    pub(crate) fn into_output(self) -> Result<String> {
+        if self.has_failed {
+            Err(self.files.into())
+        } else {
+            Ok(self.files)
+        }
+    }
+}
+
 impl Records {
+    /// Returns the task that writes pending data to the recording, and returns its path.
+    pub(crate) fn flush(&self) -> BackgroundTask {
+        let recording = self.recording();
+        Box::new(move || {
+            let recording = recording?;
+            recording.open()?;
+            Ok(recording.path.display().to_string())
+        })
+    }
+
     /// Returns the task that writes both files for the time cursor, to the state directory if `preferred` is not
-    /// writable. If one of them fails, the error names the other.
+    /// writable. One is written even if the other fails.
     pub(crate) fn report(
         &self,
         preferred: Option<PathBuf>,
         model: &Model,
         panes: &crate::panes::Panes,
         settings: &Settings,
-    ) -> Result<BackgroundTask> {
+    ) -> Result<impl FnOnce() -> Result<WrittenReport> + Send + use<>> {
         let (now, past) = (self.present(), self.cursor.get());
         let (from, to) = match self.position() {
             Cursor::Range(from, to) => (from, to),
             _ => (past.unwrap_or(now.at).before(PERIOD), now.at),
         };
-        let logs = self.log_excerpts(matches!(self.position(), Cursor::Range(..)).then_some(from), to, panes);
+        let range = matches!(self.position(), Cursor::Range(..)).then_some((from, to));
+        let logs = self.log_excerpts(range.map(|_| from), to, panes);
+        let recording = self.recording().map_err(|error| error.to_string());
         let write_bundle = self.bundle_writer(from, to, logs, model, settings);
         let rules = redaction(settings).map_err(Error::refused)?;
         let source = settings.fronts().extensions::<ReportSource>().next();
         let fallback = settings.options().state_dir.join("reports");
         let digits = now.at.date_time(&now.zone).replace(|c: char| !c.is_ascii_digit(), "");
         let stem = format!("incident-{digits:.8}-{:.6}", digits.get(8..).unwrap_or_default());
-        Ok(Box::new(move || {
+        Ok(move || -> Result<WrittenReport> {
             let (report, bundle) = match preferred.and_then(|dir| reserve(&dir, &stem).ok()) {
                 Some(files) => files,
                 None => qd_os::private::create_dir_all(&fallback)
@@ -83,22 +115,36 @@ impl Records {
                     .map_err(|error| Error::Write(fallback, error))?,
             };
             let exported = write_bundle.and_then(|write| write(&bundle.0)).map(drop);
-            let write_report = || {
-                let render = source.ok_or("this build of qd has no host engine")?.render;
-                let page = render(past.map(|at| (&*bundle.0, at)), &rules)?;
-                write_whole(&report.0, |out| out.write_all(page.as_bytes()))
+            let write_report = || -> Result<String> {
+                let source = source.ok_or("this build of qd has no host engine")?;
+                let reader = recording.and_then(|recording| recording.open());
+                let mut request = WriteUpRequest::default();
+                request.recording = Some(reader.as_ref().map_err(String::as_str));
+                request.past = past.map(|at| (&*bundle.0, at));
+                request.range = range;
+                request.bundle_start = exported.is_ok().then_some(from);
+                let page = match source.write_up {
+                    Some(write_up) => write_up(&request, &rules)?,
+                    None => (source.render)(request.past, &rules)?,
+                };
+                write_whole(&report.0, |out| out.write_all(page.as_bytes()))?;
+                Ok(page)
             };
-            let results = [("report", &report, write_report()), ("bundle", &bundle, exported)];
-            let text = String::from_iter(results.iter().map(|(label, file, result)| match result {
-                Ok(()) => format!("{label}  {}\n", file.0.display()),
-                Err(error) => format!("{label}  failed: {error}\n"),
+            let page = write_report();
+            let results = [
+                ("report", &report, page.as_ref().err()),
+                ("bundle", &bundle, exported.as_ref().err()),
+            ];
+            let files = String::from_iter(results.iter().map(|(label, file, error)| match error {
+                None => format!("{label}  {}\n", file.0.display()),
+                Some(error) => format!("{label}  failed: {error}\n"),
             }));
-            if results.iter().all(|(_, _, result)| result.is_ok()) {
-                Ok(text)
-            } else {
-                Err(text.into())
-            }
-        }))
+            Ok(WrittenReport {
+                files,
+                has_failed: page.is_err() || exported.is_err(),
+                page: page.ok(),
+            })
+        })
     }
 }
 

@@ -107,6 +107,11 @@ impl Session {
             self.chrome.set_guide(text);
             return Some(invocation::reply(Ok(String::new())));
         }
+        if request.words == [qd_pane::service::FLUSH_REQUEST] {
+            self.event_loop.set_task(self.records.flush());
+            self.finish_action(Some(client));
+            return None;
+        }
         let mut i = match Invocation::parse(&request.words) {
             Ok(invocation) => invocation,
             Err(error) => return Some(invocation::failure(2, error.to_string())),

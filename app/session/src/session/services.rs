@@ -52,14 +52,16 @@ impl Session {
             .records
             .report(preferred, &self.model, &self.panes, &self.settings)?;
         if is_command {
-            self.event_loop.set_task(task);
+            self.event_loop.set_task(Box::new(move || task()?.into_output()));
             return Ok(());
         }
         self.chrome
             .report(crate::chrome::Level::Info, "writing the report and the bundle");
         self.in_background(task, |session, result| {
-            let text = result.unwrap_or_else(|error| error.to_string());
-            session.chrome.open(viewers::output(&Extension::Report.into(), &text));
+            session.chrome.open(match result {
+                Ok(written) => viewers::report(&written.files, &written.page.unwrap_or_default()),
+                Err(error) => viewers::output(&Extension::Report.into(), &error.to_string()),
+            });
             session.touch_all();
         });
         Ok(())

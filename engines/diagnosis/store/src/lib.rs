@@ -1,7 +1,8 @@
 //! Redacts windows of facts, and stores them in recordings and bundles.
 //!
 //! A [`FactWriter`] appends JSON entries to a stream of the recorder: a keyframe each minute, and between them only the
-//! facts that changed. [`load`] returns the windows at a time. Builds that predate a stream ignore it.
+//! facts that changed. [`load`] returns the windows at a time, and [`scan`] those of a span. Builds that predate a
+//! stream ignore it.
 
 mod entry;
 mod load;
@@ -9,6 +10,7 @@ mod polled;
 mod record;
 mod redact;
 mod reported;
+mod scan;
 mod write;
 
 use qd_recorder::StreamFormat;
@@ -19,6 +21,7 @@ pub use polled::PolledStores;
 pub use record::{RecordError, record};
 pub use redact::redact;
 pub use reported::{ConditionReporter, reported_conditions};
+pub use scan::{ScanDepth, scan};
 pub use write::FactWriter;
 
 /// The facts about the session's own machine.
