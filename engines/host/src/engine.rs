@@ -13,7 +13,7 @@ use std::{
 use qd_core::{Clock, Context, Engine, Mono, Schema};
 use qd_diagnosis::Window;
 use qd_diagnosis_store::FactDecoder;
-use qd_host_model::{Change, HostSnapshot};
+use qd_host_model::{Change, Container, HostSnapshot};
 use qd_root::Connection;
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     feed::Feed,
     finding_schema,
     record::record_with_incident,
-    root::{self, RootUpdate},
+    root::{self, HelperMessage},
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,11 @@ pub type ChangeObserver = Arc<dyn Fn(&Arc<[Change]>) + Send + Sync>;
 /// A function that receives the facts on the sampling thread, before each update. It must not block.
 pub type WindowObserver = Arc<dyn Fn(&Arc<Window>) + Send + Sync>;
 
+/// A function that receives the runtimes' containers on the sampling thread, before each update. It must not block.
+///
+/// In the root view a container has only its names, its Compose files and its bind mounts.
+pub type ContainerObserver = Arc<dyn Fn(&[Arc<Container>]) + Send + Sync>;
+
 /// The configuration of a [`HostEngine`].
 #[derive(Clone, Default)]
 #[non_exhaustive]
@@ -50,6 +55,8 @@ pub struct HostConfig {
     pub change_observer: Option<ChangeObserver>,
     /// The receiver of the facts.
     pub window_observer: Option<WindowObserver>,
+    /// The receiver of the containers.
+    pub container_observer: Option<ContainerObserver>,
 }
 
 /// Samples the machine each second, and emits a record when a finding begins or ends. It takes no commands.
@@ -104,6 +111,7 @@ impl Engine for HostEngine {
                 clock,
                 stopped,
                 publish: &publish,
+                container_observer: config.container_observer.clone(),
             };
             sampling.run();
         })
@@ -123,6 +131,7 @@ struct SamplingLoop<'a> {
     clock: Arc<dyn Clock>,
     stopped: mpsc::Receiver<Infallible>,
     publish: Publish<'a>,
+    container_observer: Option<ContainerObserver>,
 }
 
 impl SamplingLoop<'_> {
@@ -134,6 +143,12 @@ impl SamplingLoop<'_> {
                 _ => self.sample(failure.take().as_ref()),
             }
             self.monitor.reset();
+        }
+    }
+
+    fn publish_containers(&self, containers: &[Arc<Container>]) {
+        if let Some(observer) = &self.container_observer {
+            observer(containers);
         }
     }
 
@@ -162,6 +177,7 @@ impl SamplingLoop<'_> {
                     .insert(0, format!("The root helper sends no samples: {error}."));
             }
             let update = self.monitor.update_with_evidence(sample, &evidence, mono);
+            self.publish_containers(&evidence.containers);
             (self.publish)(&self.monitor, &update, inspector.changes(), mono, false);
             due = next_sample(due, &update, started);
         }
@@ -173,7 +189,9 @@ impl SamplingLoop<'_> {
         let (mut decoder, mut sent) = (FactDecoder::default(), Vec::new());
         while self.sleep_until(Instant::now()) {
             if channel.wait(STOP_CHECK_INTERVAL) {
-                let mut received: RootUpdate = channel.receive()?;
+                let message: HelperMessage = channel.receive()?;
+                self.publish_containers(&message.containers());
+                let mut received = message.update;
                 root::send_conditions(&channel, &mut sent)?;
                 // The helper knows no user, so it cannot report that it leaves out this user's programs.
                 if let Some(problem) = qd_catalog::Catalog::load().left_out_by_root() {

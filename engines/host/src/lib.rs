@@ -14,7 +14,7 @@ mod report;
 mod root;
 
 pub use coverage::warm_up_gap;
-pub use engine::{ChangeObserver, HostConfig, HostEngine, Observer, WindowObserver};
+pub use engine::{ChangeObserver, ContainerObserver, HostConfig, HostEngine, Observer, WindowObserver};
 pub use facts::{HostFacts, verdict_headline};
 pub use inspector::Inspector;
 pub use monitor::{Monitor, TREND_PERIOD, Update};

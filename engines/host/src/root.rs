@@ -6,7 +6,7 @@ use qd_core::{Clock, RealClock, Timestamp};
 use qd_diagnosis::{Condition, Entity, Window};
 use qd_diagnosis_store::{FactDecoder, FactEncoder};
 use qd_host_discovery as discovery;
-use qd_host_model::{Change, ChangeKind, Finding, FindingEvent, ProcessId, Sample};
+use qd_host_model::{Change, ChangeKind, Container, Finding, FindingEvent, ProcessId, Sample, Volume, with_fields};
 use qd_root::{Channel, Connection, HostRequest};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -28,6 +28,73 @@ pub(crate) struct RootUpdate {
     /// An entry of a [`FactEncoder`]. It must stay last: an older session ignores it, and an older helper omits it.
     #[serde(deserialize_with = "empty_if_missing")]
     facts: Vec<u8>,
+}
+
+/// The helper's message after each sample. An older session reads only its update, and an older helper sends only that.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HelperMessage {
+    pub(crate) update: RootUpdate,
+    /// A list of [`WireContainer`] as JSON.
+    #[serde(deserialize_with = "empty_if_missing")]
+    containers: Vec<u8>,
+}
+
+/// The names of a container, and the paths that lead to its configuration.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct WireContainer {
+    id: String,
+    name: String,
+    project: Option<String>,
+    service: Option<String>,
+    project_directory: Option<String>,
+    compose_files: Vec<String>,
+    compose_env_files: Vec<String>,
+    /// The source and the destination of each bind mount.
+    binds: Vec<(String, String)>,
+}
+
+impl HelperMessage {
+    fn new(update: RootUpdate, containers: &[Arc<Container>]) -> Self {
+        let to_wire = |container: &Arc<Container>| WireContainer {
+            id: container.id.clone(),
+            name: container.name.clone(),
+            project: container.project.clone(),
+            service: container.service.clone(),
+            project_directory: container.project_directory.clone(),
+            compose_files: container.compose_files.clone(),
+            compose_env_files: container.compose_env_files.clone(),
+            binds: (container.volumes.iter().filter(|volume| volume.is_bind))
+                .map(|volume| (volume.source.clone(), volume.destination.clone()))
+                .collect(),
+        };
+        let containers = serde_json::to_vec(&Vec::from_iter(containers.iter().map(to_wire))).unwrap_or_default();
+        Self { update, containers }
+    }
+
+    pub(crate) fn containers(&self) -> Vec<Arc<Container>> {
+        let bind = |(source, destination): (String, String)| {
+            with_fields!(Volume {
+                source,
+                destination,
+                is_bind: true
+            })
+        };
+        let from_wire = |wire: WireContainer| {
+            Arc::new(with_fields!(Container {
+                id: wire.id,
+                name: wire.name,
+                project: wire.project,
+                service: wire.service,
+                project_directory: wire.project_directory,
+                compose_files: wire.compose_files,
+                compose_env_files: wire.compose_env_files,
+                volumes: wire.binds.into_iter().map(bind).collect(),
+            }))
+        };
+        let listed: Vec<WireContainer> = serde_json::from_slice(&self.containers).unwrap_or_default();
+        listed.into_iter().map(from_wire).collect()
+    }
 }
 
 fn empty_if_missing<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
@@ -156,7 +223,8 @@ fn stream_updates(tracing: Tracing, channel: &Channel) -> io::Result<()> {
         let facts = encoder
             .encode(std::slice::from_ref(monitor.window()), None)
             .unwrap_or_default();
-        channel.respond(Ok(RootUpdate::new(&update, (!is_sent).then_some(&changes[..]), facts)))?;
+        let update_message = RootUpdate::new(&update, (!is_sent).then_some(&changes[..]), facts);
+        channel.respond(Ok(HelperMessage::new(update_message, &evidence.containers)))?;
         due = next_sample(due, &update, started);
         while channel.wait(due.saturating_duration_since(Instant::now())) {
             conditions = serde_json::from_str(&channel.receive::<String>()?)?;

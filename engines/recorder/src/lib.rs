@@ -13,6 +13,7 @@ pub mod bundle;
 mod compat;
 mod expiry;
 pub mod export;
+pub mod files;
 mod integrity;
 mod matcher;
 mod pack;
@@ -84,8 +85,9 @@ pub fn rename(from: &Path, to: &Path) {
 
 /// Deletes the recordings last written more than `age` ago, except those of the `running` sessions. A finished session
 /// has no writer to enforce its age limit. Ages come from the state directory's [`ClockFile`], so a step of the clock
-/// does not change them.
+/// does not change them. Copies of configuration files expire with them.
 pub fn sweep(state: &Path, age: Duration, running: &[String]) {
+    files::sweep_copies(state, age);
     let mut clock = ClockFile::in_directory(state);
     let history = clock.record(ClockReading::now());
     let is_expired = |file: &PathBuf| {

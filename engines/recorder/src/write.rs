@@ -125,6 +125,7 @@ struct Shared {
 /// A handle for writing a recording.
 pub struct Recorder {
     path: PathBuf,
+    max_age: Mutex<Duration>,
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -140,6 +141,7 @@ impl Recorder {
     /// by [`Recorder::stats`] and [`Recorder::flush`]. Fails if the writer thread cannot be started.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
         let shared = Arc::<Shared>::default();
+        let max_age = Mutex::new(settings.limits.age);
         let writer = Writer::new(path, settings, ClockReading::now());
         let own = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
@@ -152,6 +154,7 @@ impl Recorder {
             })?;
         Ok(Self {
             path: path.to_owned(),
+            max_age,
             shared,
             thread: Mutex::new(Some(thread)),
         })
@@ -172,8 +175,15 @@ impl Recorder {
         change(&mut inbox)
     }
 
+    /// Returns for how long data is kept.
+    #[must_use]
+    pub fn max_age(&self) -> Duration {
+        *self.max_age.lock()
+    }
+
     /// Changes the settings, starting with the next batch.
     pub fn configure(&self, settings: Settings) {
+        *self.max_age.lock() = settings.limits.age;
         self.update_inbox(|inbox| inbox.settings = Some(settings));
     }
 

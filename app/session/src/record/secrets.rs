@@ -9,6 +9,7 @@ use std::{
 };
 
 use qd_mux::PaneSpec;
+use qd_recorder::files::has_secret_name;
 use qd_redact::Redactor;
 use rustix::fs::{Mode, OFlags};
 
@@ -18,11 +19,6 @@ use crate::settings::Settings;
 const MAX_SEARCHED_BYTES: u64 = 256 << 10;
 /// Editors and pagers, besides the user's own editor.
 const VIEWERS: &str = "vi vim nvim view nano micro emacs hx kak less more sudoedit";
-const SECRET_FILES: &str =
-    "shadow gshadow kubeconfig .pgpass .netrc .htpasswd htpasswd .git-credentials .dev.vars .envrc";
-const SECRET_EXTENSIONS: &str = "env key p8 p12 pfx ppk keytab kubeconfig";
-/// Extensions of data files. `token.txt` holds a secret, whereas `token.rs` does not.
-const DATA_EXTENSIONS: &str = "txt yaml yml json toml ini conf cfg properties xml csv pem";
 
 fn is_one_of(word: &str, list: &str) -> bool {
     list.split(' ').any(|entry| entry == word)
@@ -30,23 +26,6 @@ fn is_one_of(word: &str, list: &str) -> bool {
 
 fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
-}
-
-/// Returns whether a file is named like one that holds secrets, or lies in a directory of them.
-fn has_secret_name(path: &Path) -> bool {
-    let path = path.to_string_lossy().to_lowercase();
-    let name = file_name(&path);
-    let (stem, extension) = name
-        .rsplit_once('.')
-        .filter(|(stem, _)| !stem.is_empty())
-        .unwrap_or((name, ""));
-    let directory = path.rsplit('/').nth(1).unwrap_or_default();
-    let is_data = extension.is_empty() || is_one_of(extension, DATA_EXTENSIONS);
-    is_one_of(name, SECRET_FILES)
-        || is_one_of(extension, SECRET_EXTENSIONS)
-        || stem == ".env" && !is_one_of(extension, "example sample template")
-        || name.starts_with("id_") && extension.is_empty()
-        || is_data && qd_redact::is_secret_path(&format!("{directory}/{}", stem.trim_start_matches('.')))
 }
 
 /// Returns the start of a regular file, and nothing for any other kind.
@@ -118,20 +97,6 @@ mod tests {
 
     fn words(line: &str) -> Vec<String> {
         line.split(' ').map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn files_of_secrets_are_recognised_by_name() {
-        let secret = "/a/.env /a/.env.production /a/prod.env /etc/shadow /a/.ssh/id_ed25519 /a/tls.key /run/secrets/db \
-                      /a/db_password.txt /a/Secret.yaml /a/.aws/credentials /a/.vault-token /a/.dev.vars";
-        for path in secret.split(' ') {
-            assert!(has_secret_name(Path::new(path)), "{path}");
-        }
-        let plain = "/a/.env.example /a/.ssh/id_ed25519.pub /a/token.rs /a/secrets/mod.rs /a/secrets.md /a/app.yaml \
-                     /a/Makefile /secrets/a/b/notes.txt /a/env";
-        for path in plain.split(' ') {
-            assert!(!has_secret_name(Path::new(path)), "{path}");
-        }
     }
 
     #[test]
