@@ -31,3 +31,15 @@ fn detach_and_attach_keeps_everything() {
     t.wait_text("kept42");
     t.send("exit\r");
 }
+
+#[test]
+fn a_shells_frame_shows_its_program_and_its_title_stays() {
+    let house = House::new();
+    let terminal = house.term(&[], 80, 24);
+    terminal.wait_prompt();
+    terminal.line("cat");
+    terminal.wait_text("shell \u{25b8} cat");
+    assert_eq!(house.list("list-panes")[0]["title"], "shell");
+    terminal.send("\x04");
+    terminal.wait_gone("\u{25b8} cat");
+}

@@ -43,11 +43,11 @@ impl Drop for Culprit {
 
 fn default_session(cols: u16, rows: u16) -> (House, Term) {
     let house = House::new();
-    // Without a filter, the problems of other tests would enlarge the host pane.
+    // Without a filter, the problems of other tests would enlarge the host pane. Their outages would be announced.
     let host = "pane kind=\"host\" expanded=#true";
     let layout = include_str!("../../assets/layouts/default.kdl").replacen(
         host,
-        &format!("{host} {{ filter \"name:nonesuch\"; }}"),
+        &format!("{host} {{ filter \"name:nonesuch\"; incidents #false; }}"),
         1,
     );
     house.file("config/quarterdeck/layouts/default.kdl", &layout);

@@ -302,3 +302,20 @@ fn a_slow_client_holds_nobody_up_and_sees_the_end() {
     slow.wait_text("flood is over");
     slow.wait_text("\u{2713} exit 0");
 }
+
+#[test]
+fn the_palette_detaches_the_client_that_limits_the_size() {
+    let house = House::new();
+    let mut small = house.term(&[], 80, 24);
+    small.wait_prompt();
+    let large = house.term(&[], 160, 45);
+    large.wait_text("2 clients, one limits the size");
+    large.leader("p");
+    large.send("who is attached");
+    large.wait_text("List or detach clients");
+    large.send("\r");
+    large.wait_text("80x24 \u{b7} idle");
+    large.send("\r");
+    assert_eq!(small.wait_end(), 0);
+    house.wait_panes("the larger size", |panes| panes[0]["columns"] == 158);
+}

@@ -73,6 +73,7 @@ mod logs_services;
 mod memory;
 mod mirror;
 mod new_pane;
+mod outage;
 mod palette;
 mod panes;
 #[path = "../peers/etcd.rs"]

@@ -21,7 +21,11 @@ const FIXED_TABS: &str = "console traffic cluster vm search";
 
 fn default_house() -> House {
     let house = House::new();
-    std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).unwrap();
+    // The outages of other tests would be announced.
+    let host = "pane kind=\"host\" expanded=#true";
+    let layout =
+        include_str!("../../assets/layouts/default.kdl").replacen(host, &format!("{host} {{ incidents #false; }}"), 1);
+    house.file("config/quarterdeck/layouts/default.kdl", &layout);
     house
 }
 

@@ -4,6 +4,22 @@ use qd_core::{Severity, Timestamp};
 use qd_kit::service::ServiceRef;
 use qd_mux::PaneSpec;
 
+use crate::{Refused, option};
+
+/// The option with which a layout stops a pane from reporting incidents.
+pub const OPTION: &str = "incidents";
+
+/// Returns whether a pane is to report its incidents, which is the default.
+pub fn are_reported(spec: &PaneSpec) -> Result<bool, Refused> {
+    match option(spec, OPTION) {
+        None | Some("true") => Ok(true),
+        Some("false") => Ok(false),
+        Some(other) => Err(Refused(format!(
+            "invalid `{OPTION}` value `{other}`: expected true or false"
+        ))),
+    }
+}
+
 /// Harm to a service, as one pane sees it. Its texts are not redacted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

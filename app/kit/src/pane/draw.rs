@@ -258,7 +258,11 @@ impl<V: View> ResourcePane<V> {
         let spare = (rest - table_height - overview_height).saturating_sub(1);
         let follows = self.view.tabs()[self.cx.main_tab].follows;
         // A stream soon needs the spare rows itself.
-        let max_height = if follows { MAX_CHART_HEIGHT } else { MAX_GROWN_CHART_HEIGHT };
+        let max_height = if follows {
+            MAX_CHART_HEIGHT
+        } else {
+            MAX_GROWN_CHART_HEIGHT
+        };
         let chart_height = if chart_height == 0 {
             0
         } else {

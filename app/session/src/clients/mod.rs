@@ -289,7 +289,13 @@ pub(crate) mod tests {
             peer
         });
         let start = std::time::Instant::now();
-        for (second, id, size) in [(0, 1, small), (29, 2, small), (30, 2, large), (31, 1, small), (99, 2, large)] {
+        for (second, id, size) in [
+            (0, 1, small),
+            (29, 2, small),
+            (30, 2, large),
+            (31, 1, small),
+            (99, 2, large),
+        ] {
             clients.note_use(id, start + Duration::from_secs(second));
             clients.fit_tabs(&mut model);
             assert_eq!(model.size(), size, "at {second} s");

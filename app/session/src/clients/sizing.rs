@@ -18,7 +18,10 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) fn is_user_input(event: &InputEvent) -> bool {
     match event {
         InputEvent::Key(key) => key.kind != KeyKind::Release,
-        InputEvent::Mouse(mouse) => matches!(mouse.kind, MouseKind::Press(_) | MouseKind::WheelUp | MouseKind::WheelDown),
+        InputEvent::Mouse(mouse) => matches!(
+            mouse.kind,
+            MouseKind::Press(_) | MouseKind::WheelUp | MouseKind::WheelDown
+        ),
         InputEvent::Paste(_) => true,
         InputEvent::FocusGained | InputEvent::FocusLost | InputEvent::Unknown(_) => false,
     }

@@ -235,7 +235,9 @@ mod tests {
         fn check(&mut self, second: u64, lists: &[&[Incident]], expected: &[(Transition, &str)]) {
             let lists = Vec::from_iter((1..).map(PaneId).zip(lists.iter().map(|list| Arc::from(*list))));
             let elapsed = Duration::from_secs(second);
-            let changes = self.log.update(&lists, (self.start + elapsed, Timestamp(0).after(elapsed)));
+            let changes = self
+                .log
+                .update(&lists, (self.start + elapsed, Timestamp(0).after(elapsed)));
             let found = Vec::from_iter(changes.iter().map(|(change, entry)| (*change, entry.id.as_str())));
             assert_eq!(found, expected);
         }
@@ -288,7 +290,11 @@ mod tests {
 
         let mut found_again = outage("b", "shop");
         (found_again.since, found_again.began_earlier) = (Timestamp(i64::MAX), true);
-        fixture.check(100, &[std::slice::from_ref(&found_again)], &[(Transition::Resumed, "a")]);
+        fixture.check(
+            100,
+            &[std::slice::from_ref(&found_again)],
+            &[(Transition::Resumed, "a")],
+        );
         fixture.check(101, &[], &[]);
         fixture.check(161, &[], &[(UNKNOWN, "a")]);
         let mut later = outage("c", "shop");

@@ -44,7 +44,11 @@ pub(crate) enum IncidentTarget {
     /// The pane that leads the open tab of the harmed service.
     OpenTab(PaneId),
     /// A new tab for that service, on behalf of the pane that reported the incident.
-    NewTab { reporter: PaneId, name: String, spec: PaneSpec },
+    NewTab {
+        reporter: PaneId,
+        name: String,
+        spec: PaneSpec,
+    },
     /// The finding of this record, in the pane that reported it.
     Finding(PaneId, Record),
 }
@@ -216,7 +220,8 @@ impl Records {
         if watched.is_empty() {
             return "nothing is watched for incidents: open a host or kube pane".to_owned();
         }
-        format!("no incident; only these are watched: {}", Vec::from_iter(watched).join(", "))
+        let watched = Vec::from_iter(watched).join(" or ");
+        format!("no incident in {watched}; nothing else is watched")
     }
 
     /// Returns the tabs of the panes that report an outage, and those of the harmed services.
@@ -233,7 +238,9 @@ impl Records {
         let active = model.active_tab().map(|tab| tab.id);
         let visited = self.incidents.visited.as_ref().filter(|(_, tab)| *tab == active);
         let position = visited.and_then(|(id, _)| entries.iter().position(|entry| entry.id == *id));
-        let entry = position.and_then(|position| entries.get(position + 1)).or(entries.first());
+        let entry = position
+            .and_then(|position| entries.get(position + 1))
+            .or(entries.first());
         let (entry, reporter) = entry
             .and_then(|entry| Some((*entry, reporter(entry, model)?)))
             .ok_or_else(|| self.no_incident_text(model))?;

@@ -243,13 +243,21 @@ impl Session {
         for id in self.clients.ids(Client::is_attached) {
             if is_chosen(id) {
                 labels.extend(self.clients.get(id).map(Client::label));
-                self.detach_client(id, if id == own { "detached" } else { "detached by another client" });
+                self.detach_client(
+                    id,
+                    if id == own {
+                        "detached"
+                    } else {
+                        "detached by another client"
+                    },
+                );
             }
         }
         if labels.is_empty() {
             self.chrome.toast(Level::Info, "there is no such client to detach");
         } else if !is_chosen(own) {
-            self.chrome.report(Level::Info, format!("detached {}", labels.join(", ")));
+            self.chrome
+                .report(Level::Info, format!("detached {}", labels.join(", ")));
         }
     }
 

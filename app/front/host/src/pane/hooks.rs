@@ -63,7 +63,7 @@ impl SessionHooks for HostView {
     }
 
     fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.source.incidents()
+        self.source.incidents().filter(|_| self.reports_incidents)
     }
 
     fn hidden_row_count(&self, cx: &Context) -> usize {

@@ -42,7 +42,7 @@ use source::HostSource;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("host", "this machine: its problems, processes, disks and sockets", open);
-    kind.options = Some(&[]);
+    kind.options = Some(&[qd_pane::incident::OPTION]);
     kind.templates = &[PaneTemplate {
         name: "host",
         description: "this machine's problems, processes, disks, sockets and services",
@@ -127,6 +127,7 @@ fn selected_item(cx: &Context) -> Option<&Item> {
 struct HostView {
     fronts: Fronts,
     source: HostSource,
+    reports_incidents: bool,
     snapshot: Arc<HostSnapshot>,
     /// The changes at the time of the snapshot, newest first.
     changes: Arc<[Change]>,
@@ -167,6 +168,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         .extend(alias.map(|name| ("view".to_owned(), name.to_owned())));
     let panel_filter = panel.and_then(|_| options.args.remove("filter"));
 
+    let reports_incidents = qd_pane::incident::are_reported(spec)?;
     let source = HostSource::open(context)?;
     let with_columns = |(mut tab, kind): (Tab, TableKind)| {
         tab.set_columns(rows::columns(kind, None));
@@ -180,6 +182,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         assessment: Assessment::default(),
         is_stale: false,
         source,
+        reports_incidents,
         at: None,
         tabs: TABS
             .into_iter()

@@ -46,11 +46,7 @@ struct ClusterPane {
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let shows_problems = option(spec, "view").is_some_and(|name| name.eq_ignore_ascii_case(ProblemsView::NAME));
-    let reports_incidents = match option(spec, "incidents") {
-        None | Some("true") => true,
-        Some("false") => false,
-        Some(other) => return Err(Refused(format!("invalid `incidents` value `{other}`: expected true or false"))),
-    };
+    let reports_incidents = qd_pane::incident::are_reported(spec)?;
     let (mut resources_spec, mut problems_spec) = (spec.clone(), PaneSpec::default());
     if shows_problems {
         for key in ["view", "filter"] {

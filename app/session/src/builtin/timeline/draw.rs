@@ -31,10 +31,10 @@ d y         describe, copy as JSON          p      show only the histogram
 V E         mark a range, export a bundle   t G    time menu, live
 Below the bars: ! alert  N note  x errors  w warnings  ^ the time cursor";
 
-/// Returns the mark below the histogram for an alert or a note.
+/// Returns the mark below the histogram for an alert, an incident or a note.
 pub(super) fn mark(record: &Record) -> Option<(&'static str, Role)> {
     match record.get("event") {
-        Some(Value::Str(event)) if &**event == "alert-fired" => Some(("!", Role::TextError)),
+        Some(Value::Str(event)) if matches!(&**event, "alert-fired" | "incident-began") => Some(("!", Role::TextError)),
         Some(Value::Str(event)) if &**event == "note" => Some(("N", Role::TextInfo)),
         _ => None,
     }
