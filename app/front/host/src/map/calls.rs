@@ -1,0 +1,129 @@
+//! Collects the calls between services: from connections, settings, and the evidence of current problems.
+
+use std::collections::BTreeMap;
+
+use qd_diagnosis::{Call, CallFailure, Detail, Diagnosis, Endpoint, Entity, EntityKind, ListenerState, Step, Window};
+use qd_services::{Peer, ServiceFinder, Services};
+
+use super::{profile::Profile, survey::Survey};
+
+/// The identity of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum NodeKey {
+    /// The clients that are no known service of this machine.
+    Visitors,
+    Service(Entity),
+    /// An address behind which no service of this machine is known.
+    Address(String),
+}
+
+impl NodeKey {
+    pub(super) fn id(&self) -> String {
+        match self {
+            Self::Visitors => "visitors".to_owned(),
+            Self::Service(entity) => format!("{:?}/{}/{}", entity.kind, entity.name, entity.instance),
+            Self::Address(address) => format!("address/{address}"),
+        }
+    }
+}
+
+/// The calls from one node to another.
+#[derive(Debug, Clone)]
+pub(super) struct Link {
+    pub(super) caller: NodeKey,
+    pub(super) callee: NodeKey,
+    pub(super) failure: Option<CallFailure>,
+    pub(super) is_assumed: bool,
+    /// The index of the problem whose evidence has the failure.
+    pub(super) problem: Option<usize>,
+}
+
+impl Link {
+    pub(super) fn new(caller: NodeKey, callee: NodeKey, is_assumed: bool) -> Self {
+        Self {
+            caller,
+            callee,
+            failure: None,
+            is_assumed,
+            problem: None,
+        }
+    }
+}
+
+/// The sources of one sample's calls.
+pub(super) struct CallFinder<'a> {
+    pub(super) finder: &'a ServiceFinder<'a>,
+    pub(super) services: &'a Services,
+    pub(super) window: Option<&'a Window>,
+    pub(super) profiles: &'a BTreeMap<Entity, Profile>,
+    pub(super) survey: &'a Survey,
+}
+
+impl CallFinder<'_> {
+    /// Returns all links. There may be several between two nodes.
+    pub(super) fn links<'d>(&self, diagnoses: impl Iterator<Item = &'d Diagnosis>) -> Vec<Link> {
+        let mut links = Vec::new();
+        for service in self.services.iter() {
+            let own = NodeKey::Service(service.entity.clone());
+            for peer in &service.upstreams {
+                let mut link = Link::new(own.clone(), self.callee(peer), peer.is_assumed);
+                link.failure = peer.failure;
+                links.push(link);
+            }
+            if service.callers.iter().any(|peer| peer.entity.is_none()) {
+                links.push(Link::new(NodeKey::Visitors, own, false));
+            }
+        }
+        for (entity, setup) in &self.survey.setups {
+            let callees = setup.upstreams.iter().map(|endpoint| self.callee_at(None, endpoint));
+            links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, true)));
+        }
+        for (index, diagnosis) in diagnoses.enumerate() {
+            for step in diagnosis.steps().filter(|step| step.is_on_path()) {
+                let calls = step.condition.evidence.iter().filter_map(|detail| match detail {
+                    Detail::Calls(call) => Some(call),
+                    _ => None,
+                });
+                links.extend(calls.map(|call| self.failing_link(step, call, index)));
+            }
+        }
+        links
+    }
+
+    fn failing_link(&self, step: &Step, call: &Call, problem: usize) -> Link {
+        let is_service = matches!(step.entity.kind, EntityKind::Unit | EntityKind::Container | EntityKind::Program);
+        let running = call.client.pid.and_then(|pid| self.services.by_pid(pid));
+        let caller = running.map(|service| &service.entity).or(is_service.then_some(&step.entity));
+        Link {
+            caller: caller.cloned().map_or(NodeKey::Visitors, NodeKey::Service),
+            callee: self.callee_at(call.server.as_ref().and_then(|server| server.pid), &call.endpoint),
+            failure: call.failure,
+            is_assumed: false,
+            problem: Some(problem),
+        }
+    }
+
+    fn callee_at(&self, pid: Option<u32>, endpoint: &Endpoint) -> NodeKey {
+        self.callee(&self.finder.peer_at(self.services, pid, endpoint))
+    }
+
+    fn callee(&self, peer: &Peer) -> NodeKey {
+        let absent = || self.absent_server(peer.endpoint.as_ref()?);
+        let entity = peer.entity.clone().or_else(absent);
+        entity.map_or_else(|| NodeKey::Address(peer.name.clone()), NodeKey::Service)
+    }
+
+    /// Returns the service that should listen on a local address, or did so while the map was open.
+    fn absent_server(&self, endpoint: &Endpoint) -> Option<Entity> {
+        let local = self.finder.localize(endpoint)?;
+        let mut facts = self.window.into_iter().flat_map(|window| &window.facts);
+        let configured = facts.find(|fact| {
+            matches!(&fact.detail, Detail::Listens(own)
+                if own.state == ListenerState::Configured && own.endpoint.accepts(&local))
+        });
+        let has_listened = |profile: &Profile| profile.listeners.iter().any(|own| own.accepts(&local));
+        let remembered = self.profiles.iter().find(|(_, profile)| has_listened(profile));
+        let entity = configured.map(|fact| &fact.entity).or(remembered.map(|(entity, _)| entity));
+        entity.cloned()
+    }
+}

@@ -1,0 +1,68 @@
+//! The page that Enter opens on a node: the evidence of its problem, and then what is known about it.
+
+use qd_diagnosis::EntityKind;
+use qd_kit::{Line, field, line};
+use qd_map_view::{Edge, Graph, Node};
+use qd_services::Service;
+use qd_ui::Role;
+
+use super::{profile::Profile, scene::Member};
+
+/// Returns the labels and values that describe a service. Unknown ones are left out.
+pub(super) fn fields(service: &Service, profile: &Profile) -> Vec<(&'static str, String)> {
+    let entity = &service.entity;
+    let kind = match entity.kind {
+        _ if profile.guest.is_some() => "a guest".to_owned(),
+        EntityKind::Unit => format!("the unit {}", entity.name),
+        EntityKind::Container => format!("the container {}", entity.name),
+        EntityKind::Program => format!("the program {}", entity.name),
+        _ => "a port whose owner is hidden from this user".to_owned(),
+    };
+    let pid = service.main().map(|main| format!(", pid {}", main.id.pid));
+    let source = service.work.rate.map(|rate| format!("counted by: {}", rate.source.as_str()));
+    let mut fields = vec![
+        ("is", kind + &pid.unwrap_or_default()),
+        ("listens", service.addresses().join(", ")),
+        ("requests", source.unwrap_or_else(|| "not measured".to_owned())),
+        ("config", profile.files.join(", ")),
+        ("directory", profile.directory.clone().unwrap_or_default()),
+    ];
+    fields.retain(|(_, value)| !value.is_empty());
+    fields
+}
+
+pub(super) fn lines(node: &Node, member: &Member, graph: &Graph) -> Vec<Line> {
+    let mut lines = Vec::new();
+    if let Some(finding) = &member.finding {
+        lines.push(line(format!("\u{2717} {}", finding.summary), Role::TextError));
+        lines.extend(finding.advice.iter().map(|advice| line(advice, Role::TextInfo)));
+        lines.extend(finding.evidence.iter().map(|sentence| line(format!("- {sentence}"), Role::Text)));
+        lines.push(Line::new());
+    }
+    lines.extend(member.fields.iter().map(|(label, value)| field(label, value)));
+    let incoming = graph.edges.iter().filter(|edge| edge.callee == node.id);
+    let outgoing = graph.edges.iter().filter(|edge| edge.caller == node.id);
+    for (label, peers) in [
+        ("called by", peer_list(incoming.map(|edge| (edge.caller.as_str(), edge)), graph)),
+        ("calls", peer_list(outgoing.map(|edge| (edge.callee.as_str(), edge)), graph)),
+    ] {
+        lines.extend((!peers.is_empty()).then(|| field(label, peers)));
+    }
+    lines
+}
+
+/// Names each peer once, with the state of its worst edge.
+fn peer_list<'a>(peers: impl Iterator<Item = (&'a str, &'a Edge)>, graph: &Graph) -> String {
+    let mut peers = Vec::from_iter(peers);
+    peers.sort_by_key(|(id, edge)| (*id, edge.failure.is_none(), edge.is_assumed));
+    peers.dedup_by_key(|(id, _)| *id);
+    let described = peers.into_iter().filter_map(|(id, edge)| {
+        let name = &graph.node(id)?.name;
+        Some(match &edge.failure {
+            Some(failure) => format!("{name} ({failure})"),
+            None if edge.is_assumed => format!("{name} (configured, not seen)"),
+            None => name.clone(),
+        })
+    });
+    Vec::from_iter(described).join(", ")
+}

@@ -1,0 +1,223 @@
+//! The pane kind `service`: the map of who calls whom around one service. It leads the service's tab.
+//!
+//! For each sample of the session's host engine, a [`Tracker`] builds a [`Scene`] on another thread. The parts that need
+//! files are read by a [`Survey`], less often and on a thread of their own, so that a hung mount does not stop the map.
+
+mod calls;
+mod details;
+mod panes;
+mod profile;
+mod scene;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod tracker;
+mod verdict;
+mod view;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{Timestamp, Wake};
+use qd_host_model::HostSnapshot;
+use qd_kit::{Field, FieldKind, service::ServiceRef};
+use qd_map_view::{Graph, Headline, Health, ServiceMap};
+use qd_mux::PaneSpec;
+use qd_os::blocking::BlockingCall;
+use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, companions::Companions, option};
+
+use crate::pane::source::{HostData, HostSource};
+use scene::{Member, Scene};
+use survey::Survey;
+use tracker::Tracker;
+
+pub(crate) const KIND: PaneKind = {
+    const DESCRIPTION: &str = "a service's map, with its requests, store, logs and files";
+    let mut kind = PaneKind::threaded("service", DESCRIPTION, open);
+    kind.options = Some(&ServiceRef::OPTIONS);
+    kind.templates = &[PaneTemplate {
+        name: "service",
+        description: DESCRIPTION,
+        fields: &[Field::new(
+            "service",
+            FieldKind::Text,
+            "Unit, container, program or guest, such as nginx",
+        )],
+    }];
+    kind.time_mode = TimeMode::Follows;
+    kind.replays_records = true;
+    kind.uses_root_view = true;
+    kind
+};
+
+/// The time between two surveys, unless the map has a service that the last one lacks.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
+/// A live sample that is older than this gives no verdict.
+const STALE_AGE: Duration = Duration::from_secs(10);
+
+type Context = qd_kit::Context<MapView>;
+
+struct MapView {
+    /// The name that the user gave.
+    name: String,
+    fronts: Fronts,
+    wake: Wake,
+    source: HostSource,
+    /// The time cursor that the source was given.
+    at: Option<Timestamp>,
+    /// The snapshot of the latest scene that was requested. It is `None` if that scene is outdated for another reason.
+    snapshot: Option<Arc<HostSnapshot>>,
+    is_stale: bool,
+    tracker: Arc<Tracker>,
+    scene: Arc<Scene>,
+    scene_call: Option<BlockingCall<(Arc<Tracker>, Arc<Scene>)>>,
+    survey: Arc<Survey>,
+    survey_call: Option<BlockingCall<Arc<Survey>>>,
+    surveyed_at: Option<Instant>,
+    map: ServiceMap,
+    companions: Option<Arc<Companions>>,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
+    if let Some(ServiceRef::Workload(_)) = ServiceRef::from_options(&spec.args) {
+        return qd_pane::workload_map::open(context, spec);
+    }
+    let name = option(spec, "service").ok_or("a service pane needs the option `service`, such as nginx")?;
+    let view = MapView {
+        name: name.to_owned(),
+        fronts: context.fronts,
+        wake: Arc::clone(&context.wake),
+        source: HostSource::open(context)?,
+        at: None,
+        snapshot: None,
+        is_stale: false,
+        tracker: Arc::new(Tracker::new(name)),
+        scene: Arc::default(),
+        scene_call: None,
+        survey: Arc::default(),
+        survey_call: None,
+        surveyed_at: None,
+        map: ServiceMap::default(),
+        companions: None,
+    };
+    Ok(Box::new(context.pane(view, spec)?))
+}
+
+impl MapView {
+    fn is_live(&self) -> bool {
+        self.at.is_none() && self.source.engine().is_some()
+    }
+
+    fn selected(&self) -> Option<&Member> {
+        self.scene.members.get(&self.map.selected()?.id)
+    }
+
+    /// Takes the results of the background calls, and starts those that are due.
+    fn poll(&mut self, cx: &mut Context) {
+        if std::mem::replace(&mut self.at, cx.time()) != self.at {
+            self.source.set_time(self.at);
+            self.snapshot = None;
+            self.scene_call = None;
+        }
+        if let Some(survey) = self.survey_call.as_ref().and_then(BlockingCall::try_take) {
+            self.survey = survey;
+            self.survey_call = None;
+            self.snapshot = None;
+        }
+        // The node that a menu refers to must not change under it.
+        let finished = self.scene_call.as_ref().filter(|_| !cx.has_dialog());
+        if let Some((tracker, scene)) = finished.and_then(BlockingCall::try_take) {
+            self.scene_call = None;
+            self.tracker = tracker;
+            self.show(scene);
+        }
+        let data = self.source.data();
+        if self.is_live() {
+            self.start_survey(&data);
+            cx.redraw_in(STALE_AGE);
+        }
+        self.start_scene(data);
+    }
+
+    fn show(&mut self, scene: Arc<Scene>) {
+        self.map.set_graph(scene.graph.clone());
+        self.scene = scene;
+    }
+
+    fn show_message(&mut self, text: String) {
+        let mut graph = Graph::default();
+        graph.headline = Some(Headline::new(Health::Unknown, text));
+        self.map.set_graph(graph);
+    }
+
+    fn start_scene(&mut self, data: HostData) {
+        let is_live = self.is_live();
+        let Some(state) = data.snapshot.state.clone() else {
+            let waiting = if is_live { "Taking the first sample\u{2026}" } else { "Loading the history\u{2026}" };
+            self.snapshot = None;
+            return self.show_message(data.snapshot.notice.clone().unwrap_or_else(|| waiting.to_owned()));
+        };
+        let is_stale = is_live && qd_kit::now().at.since(state.sample.time) >= STALE_AGE;
+        let is_known = self.snapshot.as_ref().is_some_and(|known| Arc::ptr_eq(known, &data.snapshot));
+        if self.scene_call.is_some() || is_known && is_stale == self.is_stale {
+            return;
+        }
+        let (tracker, survey) = (Arc::clone(&self.tracker), Arc::clone(&self.survey));
+        let facts = data.facts;
+        let build = move || {
+            let mut updated = Tracker::clone(&tracker);
+            let input = tracker::Input {
+                state: &state,
+                facts: &facts,
+                survey: &survey,
+                is_live,
+                is_stale,
+            };
+            let scene = Arc::new(updated.update(&input));
+            // The present must not learn from the past.
+            (if is_live { Arc::new(updated) } else { tracker }, scene)
+        };
+        let wake = Arc::clone(&self.wake);
+        match BlockingCall::start(build, move |_| wake()) {
+            Ok(call) => self.scene_call = Some(call),
+            Err(error) => self.show_message(format!("cannot update the map: {error}")),
+        }
+        self.snapshot = Some(data.snapshot);
+        self.is_stale = is_stale;
+    }
+
+    fn start_survey(&mut self, data: &HostData) {
+        let Some(request) = self.scene.survey_request.as_ref().filter(|_| self.survey_call.is_none()) else {
+            return;
+        };
+        let is_old = self.surveyed_at.is_none_or(|at| at.elapsed() >= SURVEY_INTERVAL);
+        let Some(state) = data.snapshot.state.as_ref().filter(|_| is_old || !self.survey.covers(request)) else {
+            return;
+        };
+        let (request, sample, earlier) = (Arc::clone(request), Arc::clone(&state.sample), Arc::clone(&self.survey));
+        let wake = Arc::clone(&self.wake);
+        let read = move || Arc::new(earlier.renew(&request, &sample));
+        // A refused call is tried again with the next sample.
+        self.survey_call = BlockingCall::start(read, move |_| wake()).ok();
+        self.surveyed_at = Some(Instant::now());
+    }
+
+    /// Describes the panes of the selected service. A replay has only the map.
+    fn update_companions(&mut self, cx: &Context) {
+        let Some(member) = self.selected().filter(|_| self.source.engine().is_some()) else {
+            return;
+        };
+        // A menu or a page takes the place of the map, and needs more rows.
+        let rows = if cx.has_dialog() { u16::MAX } else { self.map.wanted_rows() };
+        let mut wanted = Companions::new(&self.scene.subject, &self.scene.name, rows);
+        wanted.panes = member.panes.clone();
+        wanted.panes.retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
+        wanted.most_relevant = member.most_relevant;
+        if self.companions.as_deref() != Some(&wanted) {
+            self.companions = Some(Arc::new(wanted));
+            (self.wake)();
+        }
+    }
+}

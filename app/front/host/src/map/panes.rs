@@ -1,0 +1,93 @@
+//! Chooses the panes that follow a service.
+
+use std::collections::BTreeMap;
+
+use qd_diagnosis::{Detail, EntityKind};
+use qd_mux::PaneSpec;
+use qd_pane::{companions::Role, view::pane_spec};
+use qd_services::Service;
+
+use super::{profile::Profile, scene::Problem};
+
+type Described<'a> = (&'a Service, &'a Profile);
+
+fn titled(mut spec: PaneSpec, purpose: &str, name: &str) -> PaneSpec {
+    spec.name = Some(format!("{purpose} \u{25b8} {}", qd_os::text::escape_line(name)));
+    spec
+}
+
+/// Returns the service itself if it is a store, or else the first store that it calls.
+fn store<'a>(own: Described<'a>, callees: &[Described<'a>]) -> Option<Described<'a>> {
+    let mut candidates = [own].into_iter().chain(callees.iter().copied());
+    candidates.find(|(_, profile)| profile.store_options.is_some())
+}
+
+/// Returns the pane for each role that has something to show. `callees` has the failing ones first.
+pub(super) fn wanted(service: &Service, profile: &Profile, callees: &[Described<'_>]) -> BTreeMap<Role, PaneSpec> {
+    let mut panes = BTreeMap::new();
+    if let Some(reference) = &profile.reference {
+        let is_down_server = service.processes.is_empty() && !profile.listeners.is_empty();
+        let has_requests = (profile.has_served || is_down_server) && profile.store_options.is_none();
+        let is_hidden = service.entity.kind == EntityKind::Resource && profile.guest.is_none();
+        for (role, kind, is_wanted) in [
+            (Role::Requests, "traffic", has_requests),
+            (Role::Logs, "logs", !is_hidden && profile.guest.is_none()),
+            (Role::Files, "files", !profile.files.is_empty()),
+        ] {
+            if is_wanted {
+                let spec = pane_spec(kind, &[("service", reference.as_str())]);
+                panes.insert(role, titled(spec, kind, &profile.name));
+            }
+        }
+    }
+    if let Some((_, store)) = store((service, profile), callees) {
+        let mut spec = pane_spec("kv", &[]);
+        spec.args = store.store_options.clone().unwrap_or_default();
+        spec.args.extend(store.reference.clone().map(|name| ("service".to_owned(), name)));
+        panes.insert(Role::Store, titled(spec, "store", &store.name));
+    }
+    let mut profiles = [profile].into_iter().chain(callees.iter().map(|(_, callee)| *callee));
+    if let Some(guest) = profiles.find_map(|profile| profile.guest.as_deref()) {
+        panes.insert(Role::Console, titled(pane_spec("guests", &[("console", guest)]), "console", guest));
+    }
+    // A shell that started before its directory is known would be replaced at once.
+    if profile.is_surveyed {
+        let shell = PaneSpec {
+            cwd: profile.directory.clone(),
+            name: Some("shell".to_owned()),
+            ..PaneSpec::default()
+        };
+        let shell = match &profile.directory {
+            Some(directory) => titled(shell, "shell", directory),
+            None => shell,
+        };
+        panes.insert(Role::Shell, shell);
+    }
+    panes
+}
+
+/// Returns the one of `panes` that holds the cause of the service's problem, or else its requests.
+pub(super) fn most_relevant(
+    panes: &BTreeMap<Role, PaneSpec>,
+    own: Described<'_>,
+    callees: &[Described<'_>],
+    problem: Option<Problem<'_>>,
+) -> Option<Role> {
+    let is_cause = |service: &Service| service.problem.as_ref().is_some_and(|step| step.depth == 0);
+    let (service, profile) = own;
+    let is_own_file = |detail: &Detail| matches!(detail, Detail::Changed(change) if profile.files.contains(&change.subject));
+    let mut steps = problem.into_iter().flat_map(|problem| problem.diagnosis.steps());
+    let has_changed_file = steps.any(|step| step.condition.evidence.iter().any(is_own_file));
+    let is_store_at_fault = store(own, callees).is_some_and(|(store, _)| is_cause(store) && !store.processes.is_empty());
+    let preferences = [
+        (Role::Files, has_changed_file),
+        (Role::Store, is_store_at_fault),
+        (Role::Console, profile.guest.is_some()),
+        (Role::Logs, service.is_failing() || service.processes.is_empty()),
+        (Role::Requests, true),
+        (Role::Store, profile.store_options.is_some()),
+        (Role::Logs, true),
+    ];
+    let mut fitting = preferences.into_iter().filter(|(_, is_fitting)| *is_fitting).map(|(role, _)| role);
+    fitting.find(|role| panes.contains_key(role))
+}

@@ -1,0 +1,93 @@
+//! What the map remembers about a service. It keeps the node and its panes in place while the service is down.
+
+use std::collections::BTreeMap;
+
+use qd_core::Timestamp;
+use qd_diagnosis::{Endpoint, EntityKind};
+use qd_host_model::{ProcessId, Sample};
+use qd_services::{Service, Services, bound_endpoint, select};
+use qd_why::Target;
+
+use super::survey::Setup;
+
+/// The last known state of a service that has been on the map.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Profile {
+    pub(super) name: String,
+    /// The name that selects it, and no other service, in panes and commands.
+    pub(super) reference: Option<String>,
+    /// Its main process in the latest sample in which it ran.
+    pub(super) process: Option<ProcessId>,
+    /// The time of that sample.
+    pub(super) last_running: Timestamp,
+    /// The addresses on which it last listened, or else should listen.
+    pub(super) listeners: Vec<Endpoint>,
+    pub(super) has_served: bool,
+    /// The options that attach a KV pane to it, if it is a store.
+    pub(super) store_options: Option<BTreeMap<String, String>>,
+    pub(super) guest: Option<String>,
+    pub(super) files: Vec<String>,
+    pub(super) directory: Option<String>,
+    pub(super) is_surveyed: bool,
+    /// The main process for which `reference` was chosen.
+    named_for: Option<ProcessId>,
+}
+
+impl Profile {
+    /// Adds what is known now, and keeps the rest.
+    pub(super) fn learn(&mut self, service: &Service, setup: Option<&Setup>, services: &Services, sample: &Sample) {
+        let main = service.main().map(|main| main.id);
+        if main.is_some() || self.name.is_empty() {
+            let stated = service.problem.as_ref().filter(|_| main.is_none());
+            stated.map_or(service.name(), |step| step.name()).clone_into(&mut self.name);
+        }
+        if main.is_some() {
+            self.process = main;
+            self.last_running = sample.time;
+        }
+        if self.reference.is_none() || self.named_for != main {
+            self.reference = self.choose_reference(service, services);
+            self.named_for = main;
+        }
+        if !service.listeners.is_empty() {
+            self.listeners = service.listeners.iter().map(bound_endpoint).collect();
+        }
+        self.has_served |= !service.ports().is_empty() || service.requests.is_some();
+        self.guest = service.guest_name().map(str::to_owned).or(self.guest.take());
+        self.store_options = crate::discovery::store_options(service, sample).or(self.store_options.take());
+        let Some(setup) = setup else { return };
+        self.is_surveyed = true;
+        if self.listeners.is_empty() {
+            self.listeners.clone_from(&setup.listeners);
+        }
+        if !setup.files.is_empty() {
+            self.files.clone_from(&setup.files);
+        }
+        // Another directory would replace the shell.
+        self.directory = self.directory.take().or_else(|| setup.directory.clone());
+    }
+
+    /// Returns the most stable name that selects only this service. A pid is the last resort, since a restart changes it.
+    fn choose_reference(&self, service: &Service, services: &Services) -> Option<String> {
+        let entity = &service.entity;
+        match entity.kind {
+            EntityKind::Unit => return Some(entity.name.clone()),
+            EntityKind::Container => return Some(format!("container:{}", entity.name)),
+            _ => {}
+        }
+        // A process can name itself `example.org:80`, or after another's pid.
+        let is_name = |name: &String| matches!(name.parse(), Ok(Target::Name(_)));
+        let names = [self.name.clone(), entity.name.clone()].into_iter().filter(is_name);
+        let ports = service.ports().into_iter().map(|port| format!("port {port}"));
+        let pid = service.main().map(|main| format!("pid:{}", main.id.pid));
+        let earlier = self.reference.clone().filter(|name| !name.starts_with("pid:"));
+        let is_exact = |name: &String| {
+            let mut others = services.iter().filter(|other| other.entity != *entity && other.main().is_some());
+            match select(name, services.iter()) {
+                Ok(chosen) if chosen.iter().all(|chosen| chosen.entity == *entity) => true,
+                _ => service.main().is_none() && others.all(|other| other.name_match(name).is_none()),
+            }
+        };
+        earlier.into_iter().chain(names).chain(ports).chain(pid).find(is_exact)
+    }
+}

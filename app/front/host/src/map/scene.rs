@@ -1,0 +1,328 @@
+//! Turns the services and calls of one sample into a map, with the verbs and panes of each node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use qd_diagnosis::{CallFailure, Diagnosis, Entity, EntityKind, Requests};
+use qd_host_model::Finding;
+use qd_kit::{service::ServiceRef, verbs::SelectedService};
+use qd_map_view::{Edge, Graph, Health, Node};
+use qd_mux::PaneSpec;
+use qd_pane::companions::Role;
+use qd_services::{Service, Services};
+
+use super::{
+    calls::{Link, NodeKey},
+    panes,
+    profile::Profile,
+    survey::SurveyRequest,
+    tracker::{Input, is_same_program},
+    verdict,
+};
+
+/// The most servers whose settings are read to find the callers that no connection shows.
+const MAX_BYSTANDERS: usize = 64;
+const MAX_PORTS: usize = 2;
+
+/// A current finding with its diagnosis.
+#[derive(Clone, Copy)]
+pub(super) struct Problem<'a> {
+    pub(super) finding: &'a Arc<Finding>,
+    pub(super) diagnosis: &'a Diagnosis,
+}
+
+/// Everything about a node that the map does not draw.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Member {
+    /// The target of the verbs. Visitors and addresses have none.
+    pub(super) service: Option<SelectedService>,
+    /// The worst problem in which it has a part.
+    pub(super) finding: Option<Arc<Finding>>,
+    /// Labels with their values, for its details.
+    pub(super) fields: Vec<(&'static str, String)>,
+    pub(super) panes: BTreeMap<Role, PaneSpec>,
+    pub(super) most_relevant: Option<Role>,
+}
+
+/// The map of one sample.
+#[derive(Debug, Default)]
+pub(super) struct Scene {
+    pub(super) graph: Graph,
+    /// The centre's name. It is empty while the service is not found.
+    pub(super) name: String,
+    /// The centre's identity among the session's tabs.
+    pub(super) subject: String,
+    /// The share of requests that fail, and for how long.
+    pub(super) impact: String,
+    /// By node ID.
+    pub(super) members: HashMap<String, Member>,
+    pub(super) survey_request: Option<Arc<SurveyRequest>>,
+}
+
+/// The nodes and links that are connected to a centre.
+pub(super) struct SceneBuilder<'a> {
+    input: &'a Input<'a>,
+    all: &'a Services,
+    problems: &'a [Problem<'a>],
+    centre: NodeKey,
+    /// The centre is the first, and nearer nodes precede farther ones.
+    keys: Vec<NodeKey>,
+    links: Vec<Link>,
+    services: Vec<Service>,
+}
+
+impl<'a> SceneBuilder<'a> {
+    pub(super) fn new(
+        input: &'a Input<'a>,
+        all: &'a Services,
+        problems: &'a [Problem<'a>],
+        mut links: Vec<Link>,
+        centre: Entity,
+    ) -> Self {
+        let centre = NodeKey::Service(centre);
+        // Requests that no known service has sent come from visitors.
+        for service in all.iter().filter(|service| service.work.rate.is_some_and(|rate| rate.value > 0.0)) {
+            let own = NodeKey::Service(service.entity.clone());
+            if !service.listeners.is_empty() && links.iter().all(|link| link.callee != own) {
+                links.push(Link::new(NodeKey::Visitors, own, false));
+            }
+        }
+        let keys = connected(&centre, &links);
+        links.retain(|link| keys.contains(&link.caller) && keys.contains(&link.callee));
+        let entities = Vec::from_iter(keys.iter().filter_map(|key| match key {
+            NodeKey::Service(entity) => Some(entity),
+            _ => None,
+        }));
+        let services = Vec::from_iter(entities.iter().map(|entity| service_for(entity, &entities, all)));
+        Self {
+            input,
+            all,
+            problems,
+            centre,
+            keys,
+            links,
+            services,
+        }
+    }
+
+    /// Returns the services on the map, the centre first.
+    pub(super) fn services(&self) -> &[Service] {
+        &self.services
+    }
+
+    pub(super) fn build(&self, profiles: &BTreeMap<Entity, Profile>) -> Scene {
+        let mut scene = Scene {
+            graph: Graph::new(self.centre.id()),
+            subject: format!("host {}", self.centre.id()),
+            survey_request: Some(Arc::new(self.survey_request())),
+            ..Scene::default()
+        };
+        scene.graph.edges = self.links.iter().map(edge).collect();
+        let described = |key: &NodeKey| {
+            let NodeKey::Service(entity) = key else { return None };
+            let service = self.services.iter().find(|service| service.entity == *entity)?;
+            Some((service, profiles.get(entity)?))
+        };
+        for key in &self.keys {
+            let (node, member) = match described(key) {
+                Some((service, profile)) => {
+                    let callees = self.links.iter().filter(|link| link.caller == *key);
+                    let callees = Vec::from_iter(callees.filter_map(|link| Some((link, described(&link.callee)?))));
+                    (self.service_node(key, service, profile), self.member(key, service, profile, callees))
+                }
+                None => (self.outside_node(key), self.outside_member(key)),
+            };
+            scene.members.insert(node.id.clone(), member);
+            scene.graph.nodes.push(node);
+        }
+        // Visitors and addresses have no panes of their own, so those of the nearest service stay.
+        for key in self.keys.iter().filter(|key| !matches!(key, NodeKey::Service(_))) {
+            let ends = self.links.iter().flat_map(|link| [(&link.caller, &link.callee), (&link.callee, &link.caller)]);
+            let neighbours = Vec::from_iter(ends.filter(|(near, _)| *near == key).map(|(_, far)| far));
+            let nearest = self.keys.iter().find(|other| neighbours.contains(other));
+            let neighbour = nearest.and_then(|nearest| scene.members.get(&nearest.id())).cloned();
+            if let Some((member, neighbour)) = scene.members.get_mut(&key.id()).zip(neighbour) {
+                member.panes = neighbour.panes;
+                member.most_relevant = neighbour.most_relevant;
+            }
+        }
+        scene.name = scene.graph.nodes.first().map(|node| node.name.clone()).unwrap_or_default();
+        verdict::add(&mut scene, self.input);
+        scene
+    }
+
+    fn survey_request(&self) -> SurveyRequest {
+        let is_member = |service: &Service| self.services.iter().any(|member| member.entity == service.entity);
+        let servers = self.all.iter().filter(|service| !service.servers.is_empty() && !is_member(service));
+        SurveyRequest {
+            members: self.services.clone(),
+            bystanders: servers.take(MAX_BYSTANDERS).cloned().collect(),
+            missing_name: None,
+        }
+    }
+
+    fn failing_call_to(&self, key: &NodeKey) -> Option<&Link> {
+        self.links.iter().find(|link| link.callee == *key && link.failure.is_some())
+    }
+
+    /// Returns the problem in which a node has its most direct part.
+    fn problem_of(&self, key: &NodeKey, service: Option<&Service>) -> Option<Problem<'a>> {
+        let step = service.and_then(|service| service.problem.as_ref());
+        let has_step = |problem: &&Problem<'a>| problem.diagnosis.steps().any(|own| Some(own) == step);
+        let of_call = || self.problems.get(self.failing_call_to(key)?.problem?);
+        self.problems.iter().find(has_step).or_else(of_call).copied()
+    }
+
+    fn service_node(&self, key: &NodeKey, service: &Service, profile: &Profile) -> Node {
+        let mut node = Node::new(key.id(), &profile.name);
+        let is_down = service.processes.is_empty() && service.listeners.is_empty();
+        let requests = service.requests.as_ref();
+        node.health = match &service.problem {
+            Some(step) if step.depth == 0 => Health::Failing,
+            None if is_down && self.failing_call_to(key).is_some() => Health::Failing,
+            Some(_) => Health::Affected,
+            None if is_down || requests.is_some_and(Requests::are_failing) => Health::Affected,
+            None if requests.is_some_and(Requests::are_succeeding) && !self.input.is_stale => Health::Healthy,
+            None => Health::Unknown,
+        };
+        let is_cause = service.problem.as_ref().is_some_and(|step| step.depth == 0 || step.condition.is_down);
+        node.state = if is_cause {
+            service.state()
+        } else if is_down {
+            "not running".to_owned()
+        } else {
+            location(service)
+        };
+        if !self.input.is_stale {
+            let work = service.work;
+            node.rate = work.rate.map(|rate| rate.value);
+            node.is_rate_minimum = work.is_rate_minimum;
+            node.error_share = work.failure_share().map(|share| share.value);
+            node.latency = work.latency.map(|latency| latency.value);
+        }
+        node
+    }
+
+    fn outside_node(&self, key: &NodeKey) -> Node {
+        let NodeKey::Address(address) = key else {
+            return Node::new(key.id(), "visitors");
+        };
+        let mut node = Node::new(key.id(), address);
+        let problem = self.problem_of(key, None).map(|problem| problem.diagnosis);
+        if let Some(diagnosis) = problem {
+            node.health = Health::Failing;
+            if diagnosis.cause.condition.rule == "no-listener" {
+                "nothing listens".clone_into(&mut node.state);
+            }
+        }
+        node
+    }
+
+    fn outside_member(&self, key: &NodeKey) -> Member {
+        let meaning = match key {
+            NodeKey::Address(_) => "an address behind which no service of this machine is known",
+            _ => "clients on other machines, short-lived ones, and those whose process is hidden",
+        };
+        Member {
+            finding: self.problem_of(key, None).map(|problem| Arc::clone(problem.finding)),
+            fields: vec![("is", meaning.to_owned())],
+            ..Member::default()
+        }
+    }
+
+    fn member(
+        &self,
+        key: &NodeKey,
+        service: &Service,
+        profile: &Profile,
+        mut callees: Vec<(&Link, (&Service, &Profile))>,
+    ) -> Member {
+        callees.sort_by_key(|(link, (callee, _))| (link.failure.is_none() && !callee.is_failing(), &callee.entity));
+        let callees = Vec::from_iter(callees.into_iter().map(|(_, callee)| callee));
+        let problem = self.problem_of(key, Some(service));
+        let panes = panes::wanted(service, profile, &callees);
+        Member {
+            service: Some(selection(service, profile, problem)),
+            finding: problem.map(|problem| Arc::clone(problem.finding)),
+            fields: super::details::fields(service, profile),
+            most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
+            panes,
+        }
+    }
+}
+
+/// Returns the centre, what it leads to and what leads to it, the nearest first.
+fn connected(centre: &NodeKey, links: &[Link]) -> Vec<NodeKey> {
+    let mut reached = vec![(centre, true), (centre, false)];
+    let mut next = 0;
+    while let Some(&(key, is_downstream)) = reached.get(next) {
+        for link in links {
+            let (near, far) = if is_downstream { (&link.caller, &link.callee) } else { (&link.callee, &link.caller) };
+            if near == key && !reached.contains(&(far, is_downstream)) {
+                reached.push((far, is_downstream));
+            }
+        }
+        next += 1;
+    }
+    let mut seen = BTreeSet::new();
+    let keys = reached.into_iter().map(|(key, _)| key);
+    keys.filter(|key| seen.insert(*key)).cloned().collect()
+}
+
+/// Returns a service of the sample, or an empty one. It takes over the problem of an earlier run that has no node.
+fn service_for(entity: &Entity, on_map: &[&Entity], all: &Services) -> Service {
+    let mut service = all.by_entity(entity).cloned().unwrap_or_else(|| Service::new(entity.clone()));
+    let is_only_one = on_map.iter().filter(|other| is_same_program(other, entity)).count() == 1;
+    let is_earlier_run = |other: &&Service| other.processes.is_empty() && is_same_program(&other.entity, entity);
+    let has_running_namesake = || {
+        let mut others = all.iter().filter(|other| other.entity != *entity && other.main().is_some());
+        others.any(|other| is_same_program(&other.entity, entity))
+    };
+    // With several of one name, the problem may be that of another instance.
+    if service.problem.is_none() && service.processes.is_empty() && is_only_one && !has_running_namesake() {
+        service.problem = all.iter().filter(is_earlier_run).find_map(|run| run.problem.clone());
+    }
+    service
+}
+
+fn edge(link: &Link) -> Edge {
+    let mut edge = Edge::new(link.caller.id(), link.callee.id());
+    edge.is_assumed = link.is_assumed;
+    edge.failure = link.failure.map(|failure| match failure {
+        CallFailure::Inferred => "errors".to_owned(),
+        _ => failure.as_str().to_owned(),
+    });
+    edge
+}
+
+/// Returns the kind and the ports of a running service, such as `container :8080`.
+fn location(service: &Service) -> String {
+    let kind = match service.entity.kind {
+        _ if service.guest_name().is_some() => Some("guest"),
+        EntityKind::Container => Some("container"),
+        EntityKind::Resource => return "owner hidden".to_owned(),
+        _ => None,
+    };
+    let ports = service.ports();
+    let shown = ports.iter().take(MAX_PORTS).map(|port| format!(":{port}"));
+    let more = (ports.len() > MAX_PORTS).then(|| "\u{2026}".to_owned());
+    let words = Vec::from_iter(kind.map(str::to_owned).into_iter().chain(shown).chain(more));
+    if words.is_empty() { "running".to_owned() } else { words.join(" ") }
+}
+
+fn selection(service: &Service, profile: &Profile, problem: Option<Problem<'_>>) -> SelectedService {
+    let reference = profile.reference.as_ref();
+    let name = reference.unwrap_or(&profile.name).clone();
+    let mut selected = SelectedService::new(ServiceRef::Local(name))
+        .with_name(&profile.name)
+        .disabled(reference.is_none().then_some("it does not run, and its name now stands for another service"));
+    if let Some(main) = service.main().filter(|_| reference.is_some_and(|name| name.starts_with("pid:"))) {
+        selected = selected.with_start(main.id.start_ticks);
+    }
+    if let Some(Problem { finding, .. }) = problem {
+        selected = selected.with_message(format!("{}\n{}", finding.summary, finding.evidence.join("\n")));
+    }
+    selected
+}

@@ -1,0 +1,123 @@
+//! Reads the parts of the map that are in files: configured upstreams, directories, and services that do not run.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use qd_diagnosis::{Endpoint, Entity, EntityKind};
+use qd_host_model::{Sample, SampleDetails};
+use qd_inspect::ProcessDir;
+use qd_services::{ContainerNames, Service, ServiceFinder, select, settings::Settings};
+use rustix::fs::Access;
+
+/// How long the settings of a service that is not on the map are reused. They only tell whether it joins the map.
+const BYSTANDER_RETENTION: Duration = Duration::from_secs(120);
+
+/// The services to read.
+#[derive(Debug, Default)]
+pub(super) struct SurveyRequest {
+    /// Those on the map.
+    pub(super) members: Vec<Service>,
+    /// The other servers, which may be configured to call a member.
+    pub(super) bystanders: Vec<Service>,
+    /// The user's name, if nothing in the sample has it.
+    pub(super) missing_name: Option<String>,
+}
+
+/// The result of reading one service's settings.
+#[derive(Debug, Clone)]
+pub(super) struct Setup {
+    pub(super) listeners: Vec<Endpoint>,
+    pub(super) upstreams: Vec<Endpoint>,
+    pub(super) files: Vec<String>,
+    /// A directory of the service that this user may enter.
+    pub(super) directory: Option<String>,
+    read_at: Instant,
+}
+
+/// The latest readings.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) setups: BTreeMap<Entity, Setup>,
+    /// The names of the running containers, by full ID.
+    pub(super) container_names: HashMap<String, String>,
+    /// Whether the installed services were searched for the missing name.
+    pub(super) has_searched: bool,
+    /// The unit or supervised program that the missing name stands for.
+    pub(super) declared: Option<Entity>,
+    name_cache: Arc<Mutex<ContainerNames>>,
+}
+
+impl Survey {
+    /// Returns whether everything that the map itself needs has been read.
+    pub(super) fn covers(&self, request: &SurveyRequest) -> bool {
+        let is_read = |service: &Service| self.setups.contains_key(&service.entity);
+        request.members.iter().all(is_read) && (self.has_searched || request.missing_name.is_none())
+    }
+
+    /// Returns new readings. It can block.
+    pub(super) fn renew(&self, request: &SurveyRequest, sample: &Sample) -> Self {
+        let read = |service: &Service| (service.entity.clone(), Setup::read(service, sample));
+        let reuse = |service: &Service| {
+            let known = self.setups.get(&service.entity);
+            let recent = known.filter(|setup| setup.read_at.elapsed() < BYSTANDER_RETENTION);
+            recent.map_or_else(|| read(service), |setup| (service.entity.clone(), setup.clone()))
+        };
+        let members = request.members.iter().map(&read);
+        let declared = request.missing_name.as_ref().and_then(|name| {
+            let all = ServiceFinder::new(sample).read_all(&SampleDetails::default());
+            Some(select(name, all.iter()).ok()?.first()?.entity.clone())
+        });
+        Self {
+            setups: members.chain(request.bystanders.iter().map(reuse)).collect(),
+            container_names: self.read_container_names(sample),
+            has_searched: request.missing_name.is_some(),
+            declared,
+            name_cache: Arc::clone(&self.name_cache),
+        }
+    }
+
+    fn read_container_names(&self, sample: &Sample) -> HashMap<String, String> {
+        let mut cache = self.name_cache.lock();
+        if qd_pane::choice::test_root().is_none() {
+            cache.update(sample);
+        }
+        let ids = sample.processes.iter().filter_map(|process| process.info.container_id());
+        ids.filter_map(|id| Some((id.to_owned(), cache.get(id)?))).collect()
+    }
+}
+
+impl Setup {
+    fn read(service: &Service, sample: &Sample) -> Self {
+        let settings = match service.entity.kind {
+            // Nothing is known about a port whose owner is hidden.
+            EntityKind::Resource => Settings::default(),
+            _ => service.read_settings(sample),
+        };
+        Self {
+            directory: directory(service, &settings),
+            files: settings.files.into_iter().map(|file| file.path).collect(),
+            listeners: settings.listeners,
+            upstreams: settings.upstreams,
+            read_at: Instant::now(),
+        }
+    }
+}
+
+/// Returns its working directory, or else that of its configuration or data. A container's paths are not the host's.
+fn directory(service: &Service, settings: &Settings) -> Option<String> {
+    if service.entity.kind == EntityKind::Container {
+        return None;
+    }
+    let working = service.main().and_then(|main| ProcessDir::new(main.id.pid).cwd());
+    let is_unit_file = |path: &&String| settings.launches.iter().any(|launch| launch.unit_files.contains(path));
+    let files = settings.files.iter().map(|file| &file.path).filter(|path| !is_unit_file(path));
+    let parents = files.filter_map(|path| Some(Path::new(path).parent()?.to_str()?.to_owned()));
+    let mut candidates = working.into_iter().chain(parents).chain(settings.data_directories.iter().cloned());
+    // A daemon usually works in the root directory, which says nothing about it.
+    candidates.find(|path| path != "/" && rustix::fs::access(path.as_str(), Access::EXEC_OK).is_ok())
+}

@@ -1,0 +1,1 @@
+//! Tests of the scenes that a series of samples gives.

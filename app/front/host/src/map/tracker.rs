@@ -1,0 +1,239 @@
+//! Follows a service and its neighbours from sample to sample. A sample has only what runs and is connected right now.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use qd_core::Timestamp;
+use qd_diagnosis::{Entity, EntityKind};
+use qd_host::{HostFacts, is_problem};
+use qd_host_model::{HostState, Sample};
+use qd_map_view::{Headline, Health};
+use qd_services::{SelectError, Service, Services, select};
+
+use super::{
+    calls::{CallFinder, Link, NodeKey},
+    profile::Profile,
+    scene::{Problem, Scene, SceneBuilder},
+    survey::{Survey, SurveyRequest},
+};
+
+/// How long a call stays on the map after it was last seen. Short connections are in few samples.
+const CALL_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// A younger program that serves nothing is one of the visitors, as a run of curl is.
+const MIN_CLIENT_AGE: Duration = Duration::from_secs(60);
+/// The start time of a process is rounded, and so may precede the sample that last had its predecessor.
+const START_TOLERANCE: Duration = Duration::from_secs(1);
+const MAX_SUGGESTIONS: usize = 12;
+
+/// The data of one update.
+pub(super) struct Input<'a> {
+    pub(super) state: &'a HostState,
+    pub(super) facts: &'a HostFacts,
+    pub(super) survey: &'a Survey,
+    pub(super) is_live: bool,
+    pub(super) is_stale: bool,
+}
+
+/// The memory of a map.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Tracker {
+    /// The name that the user gave.
+    name: String,
+    /// The service that the name stood for when it was first found, or its successor.
+    centre: Option<Entity>,
+    profiles: BTreeMap<Entity, Profile>,
+    /// When each caller was last seen to call each callee.
+    calls: BTreeMap<(NodeKey, NodeKey), Timestamp>,
+}
+
+impl Tracker {
+    pub(super) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes in a sample, and returns its scene.
+    pub(super) fn update(&mut self, input: &Input<'_>) -> Scene {
+        let sample = &*input.state.sample;
+        let container_name = |id: &str| input.survey.container_names.get(id).cloned();
+        let finder = input.facts.service_finder(sample).with_container_names(container_name).with_connections();
+        let services = finder.all();
+        self.follow_restarts(&services, sample);
+        let centre = match self.centre.clone().map_or_else(|| self.resolve(&services, input), Ok) {
+            Ok(centre) => self.centre.insert(centre).clone(),
+            Err(error) => return self.unresolved(&error, &services, input),
+        };
+
+        let findings = input.state.findings.iter().filter(|finding| is_problem(finding));
+        let problems = Vec::from_iter(findings.filter_map(|finding| {
+            let diagnosis = input.facts.diagnosis(finding)?;
+            Some(Problem { finding, diagnosis })
+        }));
+        let call_finder = CallFinder {
+            finder: &finder,
+            services: &services,
+            window: input.facts.window().map(Arc::as_ref),
+            profiles: &self.profiles,
+            survey: input.survey,
+        };
+        let mut links = call_finder.links(problems.iter().map(|problem| problem.diagnosis));
+        for link in &mut links {
+            link.callee = self.canonical(&link.callee, &services);
+            link.caller = self.canonical(&link.caller, &services);
+            if is_passing_client(link, &centre, &services, sample) {
+                link.caller = NodeKey::Visitors;
+            }
+        }
+        self.recall(&mut links, &services, input);
+
+        let builder = SceneBuilder::new(input, &services, &problems, links, centre);
+        let members = builder.services();
+        self.profiles.retain(|entity, _| members.iter().any(|service| service.entity == *entity));
+        for service in members {
+            let setup = input.survey.setups.get(&service.entity);
+            let profile = self.profiles.entry(service.entity.clone()).or_default();
+            profile.learn(service, setup, &services, sample);
+        }
+        builder.build(&self.profiles)
+    }
+
+    /// Returns the service that the user's name stands for. Of several instances it takes one that fails.
+    fn resolve(&self, services: &Services, input: &Input<'_>) -> Result<Entity, SelectError> {
+        let name = self.name.as_str();
+        let is_shown_as = |service: &&Service| {
+            let stated = service.problem.as_ref().filter(|_| service.main().is_none());
+            service.name() == name || stated.is_some_and(|step| step.name() == name)
+        };
+        let namesakes = Vec::from_iter(services.iter().filter(is_shown_as));
+        let chosen = match (select(name, services.iter()), namesakes.as_slice()) {
+            (Ok(chosen), _) => chosen,
+            // Other programs may fit the name by their directory, as a client beside the server does.
+            (Err(_), [only]) => vec![*only],
+            (Err(error @ SelectError::NotFound(_)), _) => return input.survey.declared.clone().ok_or(error),
+            (Err(error), _) => return Err(error),
+        };
+        let first = chosen.into_iter().min_by_key(|service| !service.is_failing());
+        first.map(|service| service.entity.clone()).ok_or_else(|| SelectError::NotFound(self.name.clone()))
+    }
+
+    fn unresolved(&self, error: &SelectError, services: &Services, input: &Input<'_>) -> Scene {
+        let is_missing = matches!(error, SelectError::NotFound(_));
+        let servers = services.iter().filter(|service| !service.servers.is_empty() || service.is_failing());
+        let mut names = Vec::from_iter(servers.map(Service::name));
+        names.sort_unstable();
+        names.dedup();
+        let more = if names.len() > MAX_SUGGESTIONS { " and more" } else { "" };
+        names.truncate(MAX_SUGGESTIONS);
+        let headline = if !is_missing {
+            Headline::new(Health::Affected, error.to_string())
+        } else if input.is_live && !input.survey.has_searched {
+            Headline::new(Health::Unknown, format!("Looking for {}\u{2026}", self.name))
+        } else if !input.is_live {
+            Headline::new(Health::Affected, format!("{error} at this time"))
+        } else if names.is_empty() {
+            Headline::new(Health::Affected, format!("{error}. Its map appears when it starts."))
+        } else {
+            let names = names.join(", ");
+            Headline::new(Health::Affected, format!("{error}. Its map appears when it starts. Running here: {names}{more}."))
+        };
+        let mut scene = Scene::default();
+        scene.graph.headline = Some(headline);
+        scene.survey_request = Some(Arc::new(SurveyRequest {
+            missing_name: is_missing.then(|| self.name.clone()),
+            ..SurveyRequest::default()
+        }));
+        scene
+    }
+
+    /// Moves the memory of a service that has stopped to the one that has taken its place.
+    ///
+    /// A program's entity changes when another parent or command starts it, and when its command is first read.
+    fn follow_restarts(&mut self, services: &Services, sample: &Sample) {
+        let successors = self.profiles.iter().filter_map(|(entity, profile)| {
+            let is_running = services.by_entity(entity).is_some_and(|service| service.main().is_some());
+            let successor = (!is_running).then(|| successor(entity, profile, services, sample))??;
+            Some((entity.clone(), successor.entity.clone()))
+        });
+        for (old, new) in Vec::from_iter(successors) {
+            if let Some(profile) = self.profiles.remove(&old) {
+                self.profiles.entry(new.clone()).or_insert(profile);
+            }
+            if self.centre.as_ref() == Some(&old) {
+                self.centre = Some(new.clone());
+            }
+            let (old, new) = (NodeKey::Service(old), NodeKey::Service(new));
+            let rename = |key: NodeKey| if key == old { new.clone() } else { key };
+            let calls = std::mem::take(&mut self.calls).into_iter();
+            self.calls = calls.map(|((caller, callee), seen)| ((rename(caller), rename(callee)), seen)).collect();
+        }
+    }
+
+    /// Replaces a program that no longer runs by the only one of its name on the map. Facts outlive a restart.
+    fn canonical(&self, key: &NodeKey, services: &Services) -> NodeKey {
+        let NodeKey::Service(entity) = key else {
+            return key.clone();
+        };
+        let is_running = services.by_entity(entity).is_some_and(|service| service.main().is_some());
+        if entity.kind != EntityKind::Program || is_running || self.profiles.contains_key(entity) {
+            return key.clone();
+        }
+        let namesakes = Vec::from_iter(self.profiles.keys().filter(|known| is_same_program(known, entity)));
+        match namesakes.as_slice() {
+            [only] => NodeKey::Service((*only).clone()),
+            _ => key.clone(),
+        }
+    }
+
+    /// Stores the calls that were seen, and adds the earlier ones. In the past, those are only assumed.
+    fn recall(&mut self, links: &mut Vec<Link>, services: &Services, input: &Input<'_>) {
+        let now = input.state.sample.time;
+        // An address where nothing listens is on the map only while calls to it fail.
+        let is_lasting = |link: &&Link| !link.is_assumed && link.failure.is_none();
+        for link in links.iter().filter(is_lasting) {
+            self.calls.insert((link.caller.clone(), link.callee.clone()), now);
+        }
+        let profiles = &self.profiles;
+        let is_relevant = |key: &NodeKey| match key {
+            NodeKey::Service(entity) => {
+                let has_served = profiles.get(entity).is_some_and(|profile| !profile.listeners.is_empty());
+                has_served || services.by_entity(entity).is_some()
+            }
+            _ => true,
+        };
+        self.calls.retain(|(caller, callee), seen| {
+            now.since(*seen) < CALL_RETENTION && is_relevant(caller) && is_relevant(callee)
+        });
+        let recalled = self.calls.keys().cloned();
+        links.extend(recalled.map(|(caller, callee)| Link::new(caller, callee, !input.is_live)));
+    }
+}
+
+pub(super) fn is_same_program(one: &Entity, other: &Entity) -> bool {
+    one.kind == EntityKind::Program && other.kind == EntityKind::Program && one.name == other.name
+}
+
+/// Returns the running service that has the process of a stopped one, or else its only new namesake.
+fn successor<'a>(entity: &Entity, profile: &Profile, services: &'a Services, sample: &Sample) -> Option<&'a Service> {
+    if let Some(process) = profile.process.filter(|id| sample.process(*id).is_some()) {
+        return services.by_pid(process.pid);
+    }
+    let is_replacement = |service: &&Service| {
+        let started = service.main().map(|main| sample.start_time(main.id));
+        let is_new = started.is_some_and(|started| started.after(START_TOLERANCE) >= profile.last_running);
+        is_new && is_same_program(&service.entity, entity) && service.name() == profile.name
+    };
+    let mut candidates = services.iter().filter(is_replacement);
+    candidates.next().filter(|_| candidates.next().is_none())
+}
+
+/// Returns whether a link's caller is too short-lived for a node of its own.
+fn is_passing_client(link: &Link, centre: &Entity, services: &Services, sample: &Sample) -> bool {
+    let NodeKey::Service(entity) = &link.caller else {
+        return false;
+    };
+    let is_plain_client = |service: &Service| service.servers.is_empty() && !service.is_failing();
+    let client = services.by_entity(entity).filter(|service| is_plain_client(service));
+    let age = client.and_then(Service::main).map(|main| sample.time.since(sample.start_time(main.id)));
+    entity.kind == EntityKind::Program && entity != centre && age.is_some_and(|age| age < MIN_CLIENT_AGE)
+}

@@ -1,0 +1,69 @@
+//! The headline of a map, and the impact in its frame.
+
+use qd_diagnosis::Verdict;
+use qd_host_model::Finding;
+use qd_kit::format;
+use qd_map_view::{Headline, Health, Node};
+
+use super::{scene::Scene, tracker::Input};
+
+/// Adds the verdict to a scene whose first node is the centre.
+pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
+    let Some(centre) = scene.graph.nodes.first() else { return };
+    let finding_of = |node: &Node| scene.members.get(&node.id)?.finding.as_deref();
+    let own = finding_of(centre);
+    let nearby = scene.graph.nodes.iter().find_map(finding_of);
+    let name = &centre.name;
+    let headline = match (own, nearby) {
+        _ if input.is_stale => Headline::new(Health::Affected, "Sampling has stalled, so this map is out of date"),
+        (Some(finding), _) => Headline::new(Health::Failing, &finding.summary),
+        _ if centre.health.is_problem() => {
+            let harm = if centre.error_share.is_some() { "fails requests, and no cause is known yet" } else { "is not running" };
+            Headline::new(centre.health, format!("{name} {harm}"))
+        }
+        // Nothing shows that the centre suffers from it.
+        (None, Some(finding)) => Headline::new(Health::Affected, format!("Near {name}: {}", finding.summary)),
+        (None, None) => without_problem(centre, input),
+    };
+    let impact = nearby.filter(|_| !input.is_stale).map(|finding| impact(scene, finding, input));
+    scene.impact = impact.unwrap_or_default();
+    scene.graph.headline = Some(headline);
+}
+
+/// Returns a green headline only if requests show that the service works.
+fn without_problem(centre: &Node, input: &Input<'_>) -> Headline {
+    let name = &centre.name;
+    if centre.health == Health::Healthy {
+        return Headline::new(Health::Healthy, format!("{name} serves its requests"));
+    }
+    let assessment = input.facts.assess(input.state);
+    let is_covered = matches!(assessment.verdict, Verdict::NoneFound | Verdict::Problems);
+    let text = if is_covered {
+        format!("No problem found in {name}")
+    } else {
+        format!("No problem found in {name} so far, but not everything could be checked")
+    };
+    Headline::new(Health::Unknown, text)
+}
+
+/// Returns the errors of the victim that is closest to the visitors, and the duration of the problem.
+fn impact(scene: &Scene, finding: &Finding, input: &Input<'_>) -> String {
+    let is_victim = |id: &str| {
+        let own = scene.members.get(id).and_then(|member| member.finding.as_deref());
+        own.is_some_and(|own| std::ptr::eq(own, finding))
+    };
+    let victims = scene.graph.nodes.iter().filter(|node| is_victim(&node.id));
+    let failing = victims.filter(|node| node.error_share.is_some_and(|share| share > 0.0));
+    let has_victim_as_caller = |node: &Node| {
+        let mut edges = scene.graph.edges.iter();
+        edges.any(|edge| edge.callee == node.id && is_victim(&edge.caller))
+    };
+    let outermost = failing.min_by_key(|node| has_victim_as_caller(node));
+    let errors = outermost.and_then(|node| {
+        let share = qd_map_view::percent(node.error_share?);
+        Some(format!("{share} of {}'s requests fail \u{b7} ", node.name))
+    });
+    let age = format::age(input.state.sample.time.since(finding.since).as_secs());
+    let bound = if finding.began_earlier { "at least " } else { "" };
+    format!("{}for {bound}{age}", errors.unwrap_or_default())
+}

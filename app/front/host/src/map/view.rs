@@ -1,0 +1,123 @@
+//! The map's side of the kit and of the session.
+
+use std::sync::Arc;
+
+use qd_core::{Handle, TimeContext, Timestamp};
+use qd_kit::{ActionSpec, Canvas, Cursor, Focus, Line, Tab, View, verbs::SelectedService};
+use qd_map_view::{Direction, ServiceMap};
+use qd_pane::{SessionHooks, companions::Companions, incident::Incident};
+use qd_tty::{InputEvent, Rect};
+
+use super::{Context, MapView};
+
+static TABS: [Tab; 1] = [Tab::custom("Map")];
+
+#[derive(Clone)]
+pub(super) enum Action {
+    Move(Direction),
+    ShowDetails,
+}
+
+impl View for MapView {
+    type Item = ();
+    type Action = Action;
+    const KIND: &'static str = "service";
+
+    fn title(&self, _: &Context) -> String {
+        let name = if self.scene.name.is_empty() { &self.name } else { &self.scene.name };
+        format!("map \u{25b8} {name}")
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &TABS
+    }
+
+    fn actions(&self, _: &Context) -> Vec<ActionSpec<Action>> {
+        let member = self.selected();
+        let (label, hint) = if member.is_some_and(|member| member.finding.is_some()) {
+            ("show the evidence of its problem", "evidence")
+        } else {
+            ("show its details", "details")
+        };
+        let details = ActionSpec::new("Enter, d", label, Action::ShowDetails).hint(hint);
+        let moves = ServiceMap::actions().into_iter().map(|spec| spec.map(Action::Move));
+        let all = [details].into_iter().chain(moves);
+        all.map(|spec| spec.require(member.is_some(), "the map is empty")).collect()
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::Move(direction) => self.map.step(direction),
+            Action::ShowDetails => {
+                let (node, member) = self.map.selected().zip(self.selected()).ok_or("the map is empty")?;
+                cx.show_page(&node.name, super::details::lines(node, member, self.map.graph()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The past can be shown whatever the state of the engine.
+    fn engine(&self) -> Option<&dyn Handle> {
+        self.source.engine().filter(|_| self.at.is_none())
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        self.poll(cx);
+    }
+
+    fn present(&self) -> TimeContext {
+        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
+    }
+
+    fn selected_time(&self, _: &Context) -> Option<Timestamp> {
+        Some(self.selected()?.finding.as_ref()?.since)
+    }
+
+    fn selected_service(&self, _: &Context) -> Option<SelectedService> {
+        self.selected()?.service.clone()
+    }
+
+    fn status(&self, _: &Context) -> String {
+        let has_map = self.map.selected().is_some();
+        if has_map { self.scene.impact.clone() } else { String::new() }
+    }
+
+    fn summary(&self, _: &Context) -> Option<Line> {
+        None
+    }
+
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
+        self.map.draw(canvas, area, focus);
+        // The rows that it wants are known only now.
+        self.update_companions(cx);
+        None
+    }
+
+    fn body_input(&mut self, event: &InputEvent, _: &mut Context) -> bool {
+        self.map.input(event)
+    }
+}
+
+impl SessionHooks for MapView {
+    fn poll_events(&mut self, cx: &mut Context) {
+        if self.companions.is_some() {
+            self.update_companions(cx);
+        }
+    }
+
+    fn companions(&self) -> Option<Arc<Companions>> {
+        self.companions.clone()
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.source.incidents()
+    }
+
+    fn is_replayed(&self) -> bool {
+        self.source.engine().is_none()
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.source.engine().is_some()
+    }
+}
