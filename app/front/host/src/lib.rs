@@ -2,6 +2,7 @@
 
 mod cli;
 mod discovery;
+mod map;
 mod pane;
 mod process_logs;
 mod programs;
@@ -20,7 +21,7 @@ use qd_pane::Front;
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
-    &[pane::KIND, why::KIND],
+    &[pane::KIND, why::KIND, map::KIND],
     &[
         &Commands::new::<why::WhyCommand>(),
         &Commands::new::<cli::HostCommands>(),

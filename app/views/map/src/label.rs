@@ -57,7 +57,8 @@ pub(crate) fn join(parts: impl IntoIterator<Item = Line>) -> Line {
 }
 
 /// Formats a share. Only none is `0%`, and only all is `100%`.
-fn percent(share: f64) -> String {
+#[must_use]
+pub fn percent(share: f64) -> String {
     match share * 100.0 {
         percent if percent > 0.0 && percent < 1.0 => "<1%".to_owned(),
         percent if percent > 99.0 && percent < 100.0 => "99%".to_owned(),

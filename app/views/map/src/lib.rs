@@ -12,4 +12,5 @@ mod tree;
 mod widget;
 
 pub use graph::{Edge, Graph, Headline, Health, Node};
+pub use label::percent;
 pub use widget::{Direction, ServiceMap};

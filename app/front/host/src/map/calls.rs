@@ -51,15 +51,15 @@ impl Link {
 }
 
 /// The sources of one sample's calls.
-pub(super) struct CallFinder<'a> {
-    pub(super) finder: &'a ServiceFinder<'a>,
+pub(super) struct CallFinder<'a, 'sample> {
+    pub(super) finder: &'a ServiceFinder<'sample>,
     pub(super) services: &'a Services,
     pub(super) window: Option<&'a Window>,
     pub(super) profiles: &'a BTreeMap<Entity, Profile>,
     pub(super) survey: &'a Survey,
 }
 
-impl CallFinder<'_> {
+impl CallFinder<'_, '_> {
     /// Returns all links. There may be several between two nodes.
     pub(super) fn links<'d>(&self, diagnoses: impl Iterator<Item = &'d Diagnosis>) -> Vec<Link> {
         let mut links = Vec::new();
@@ -91,9 +91,14 @@ impl CallFinder<'_> {
     }
 
     fn failing_link(&self, step: &Step, call: &Call, problem: usize) -> Link {
-        let is_service = matches!(step.entity.kind, EntityKind::Unit | EntityKind::Container | EntityKind::Program);
+        let is_service = matches!(
+            step.entity.kind,
+            EntityKind::Unit | EntityKind::Container | EntityKind::Program
+        );
         let running = call.client.pid.and_then(|pid| self.services.by_pid(pid));
-        let caller = running.map(|service| &service.entity).or(is_service.then_some(&step.entity));
+        let caller = running
+            .map(|service| &service.entity)
+            .or(is_service.then_some(&step.entity));
         Link {
             caller: caller.cloned().map_or(NodeKey::Visitors, NodeKey::Service),
             callee: self.callee_at(call.server.as_ref().and_then(|server| server.pid), &call.endpoint),
@@ -123,7 +128,9 @@ impl CallFinder<'_> {
         });
         let has_listened = |profile: &Profile| profile.listeners.iter().any(|own| own.accepts(&local));
         let remembered = self.profiles.iter().find(|(_, profile)| has_listened(profile));
-        let entity = configured.map(|fact| &fact.entity).or(remembered.map(|(entity, _)| entity));
+        let entity = configured
+            .map(|fact| &fact.entity)
+            .or(remembered.map(|(entity, _)| entity));
         entity.cloned()
     }
 }

@@ -19,7 +19,10 @@ pub(super) fn fields(service: &Service, profile: &Profile) -> Vec<(&'static str,
         _ => "a port whose owner is hidden from this user".to_owned(),
     };
     let pid = service.main().map(|main| format!(", pid {}", main.id.pid));
-    let source = service.work.rate.map(|rate| format!("counted by: {}", rate.source.as_str()));
+    let source = service
+        .work
+        .rate
+        .map(|rate| format!("counted by: {}", rate.source.as_str()));
     let mut fields = vec![
         ("is", kind + &pid.unwrap_or_default()),
         ("listens", service.addresses().join(", ")),
@@ -36,15 +39,26 @@ pub(super) fn lines(node: &Node, member: &Member, graph: &Graph) -> Vec<Line> {
     if let Some(finding) = &member.finding {
         lines.push(line(format!("\u{2717} {}", finding.summary), Role::TextError));
         lines.extend(finding.advice.iter().map(|advice| line(advice, Role::TextInfo)));
-        lines.extend(finding.evidence.iter().map(|sentence| line(format!("- {sentence}"), Role::Text)));
+        lines.extend(
+            finding
+                .evidence
+                .iter()
+                .map(|sentence| line(format!("- {sentence}"), Role::Text)),
+        );
         lines.push(Line::new());
     }
     lines.extend(member.fields.iter().map(|(label, value)| field(label, value)));
     let incoming = graph.edges.iter().filter(|edge| edge.callee == node.id);
     let outgoing = graph.edges.iter().filter(|edge| edge.caller == node.id);
     for (label, peers) in [
-        ("called by", peer_list(incoming.map(|edge| (edge.caller.as_str(), edge)), graph)),
-        ("calls", peer_list(outgoing.map(|edge| (edge.callee.as_str(), edge)), graph)),
+        (
+            "called by",
+            peer_list(incoming.map(|edge| (edge.caller.as_str(), edge)), graph),
+        ),
+        (
+            "calls",
+            peer_list(outgoing.map(|edge| (edge.callee.as_str(), edge)), graph),
+        ),
     ] {
         lines.extend((!peers.is_empty()).then(|| field(label, peers)));
     }

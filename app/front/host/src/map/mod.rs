@@ -155,12 +155,19 @@ impl MapView {
     fn start_scene(&mut self, data: HostData) {
         let is_live = self.is_live();
         let Some(state) = data.snapshot.state.clone() else {
-            let waiting = if is_live { "Taking the first sample\u{2026}" } else { "Loading the history\u{2026}" };
+            let waiting = if is_live {
+                "Taking the first sample\u{2026}"
+            } else {
+                "Loading the history\u{2026}"
+            };
             self.snapshot = None;
             return self.show_message(data.snapshot.notice.clone().unwrap_or_else(|| waiting.to_owned()));
         };
         let is_stale = is_live && qd_kit::now().at.since(state.sample.time) >= STALE_AGE;
-        let is_known = self.snapshot.as_ref().is_some_and(|known| Arc::ptr_eq(known, &data.snapshot));
+        let is_known = self
+            .snapshot
+            .as_ref()
+            .is_some_and(|known| Arc::ptr_eq(known, &data.snapshot));
         if self.scene_call.is_some() || is_known && is_stale == self.is_stale {
             return;
         }
@@ -189,11 +196,21 @@ impl MapView {
     }
 
     fn start_survey(&mut self, data: &HostData) {
-        let Some(request) = self.scene.survey_request.as_ref().filter(|_| self.survey_call.is_none()) else {
+        let Some(request) = self
+            .scene
+            .survey_request
+            .as_ref()
+            .filter(|_| self.survey_call.is_none())
+        else {
             return;
         };
         let is_old = self.surveyed_at.is_none_or(|at| at.elapsed() >= SURVEY_INTERVAL);
-        let Some(state) = data.snapshot.state.as_ref().filter(|_| is_old || !self.survey.covers(request)) else {
+        let Some(state) = data
+            .snapshot
+            .state
+            .as_ref()
+            .filter(|_| is_old || !self.survey.covers(request))
+        else {
             return;
         };
         let (request, sample, earlier) = (Arc::clone(request), Arc::clone(&state.sample), Arc::clone(&self.survey));
@@ -210,10 +227,16 @@ impl MapView {
             return;
         };
         // A menu or a page takes the place of the map, and needs more rows.
-        let rows = if cx.has_dialog() { u16::MAX } else { self.map.wanted_rows() };
+        let rows = if cx.has_dialog() {
+            u16::MAX
+        } else {
+            self.map.wanted_rows()
+        };
         let mut wanted = Companions::new(&self.scene.subject, &self.scene.name, rows);
         wanted.panes = member.panes.clone();
-        wanted.panes.retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
+        wanted
+            .panes
+            .retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
         wanted.most_relevant = member.most_relevant;
         if self.companions.as_deref() != Some(&wanted) {
             self.companions = Some(Arc::new(wanted));

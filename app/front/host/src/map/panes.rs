@@ -43,12 +43,16 @@ pub(super) fn wanted(service: &Service, profile: &Profile, callees: &[Described<
     if let Some((_, store)) = store((service, profile), callees) {
         let mut spec = pane_spec("kv", &[]);
         spec.args = store.store_options.clone().unwrap_or_default();
-        spec.args.extend(store.reference.clone().map(|name| ("service".to_owned(), name)));
+        spec.args
+            .extend(store.reference.clone().map(|name| ("service".to_owned(), name)));
         panes.insert(Role::Store, titled(spec, "store", &store.name));
     }
     let mut profiles = [profile].into_iter().chain(callees.iter().map(|(_, callee)| *callee));
     if let Some(guest) = profiles.find_map(|profile| profile.guest.as_deref()) {
-        panes.insert(Role::Console, titled(pane_spec("guests", &[("console", guest)]), "console", guest));
+        panes.insert(
+            Role::Console,
+            titled(pane_spec("guests", &[("console", guest)]), "console", guest),
+        );
     }
     // A shell that started before its directory is known would be replaced at once.
     if profile.is_surveyed {
@@ -75,10 +79,12 @@ pub(super) fn most_relevant(
 ) -> Option<Role> {
     let is_cause = |service: &Service| service.problem.as_ref().is_some_and(|step| step.depth == 0);
     let (service, profile) = own;
-    let is_own_file = |detail: &Detail| matches!(detail, Detail::Changed(change) if profile.files.contains(&change.subject));
+    let is_own_file =
+        |detail: &Detail| matches!(detail, Detail::Changed(change) if profile.files.contains(&change.subject));
     let mut steps = problem.into_iter().flat_map(|problem| problem.diagnosis.steps());
     let has_changed_file = steps.any(|step| step.condition.evidence.iter().any(is_own_file));
-    let is_store_at_fault = store(own, callees).is_some_and(|(store, _)| is_cause(store) && !store.processes.is_empty());
+    let is_store_at_fault =
+        store(own, callees).is_some_and(|(store, _)| is_cause(store) && !store.processes.is_empty());
     let preferences = [
         (Role::Files, has_changed_file),
         (Role::Store, is_store_at_fault),
@@ -88,6 +94,9 @@ pub(super) fn most_relevant(
         (Role::Store, profile.store_options.is_some()),
         (Role::Logs, true),
     ];
-    let mut fitting = preferences.into_iter().filter(|(_, is_fitting)| *is_fitting).map(|(role, _)| role);
+    let mut fitting = preferences
+        .into_iter()
+        .filter(|(_, is_fitting)| *is_fitting)
+        .map(|(role, _)| role);
     fitting.find(|role| panes.contains_key(role))
 }

@@ -39,7 +39,9 @@ impl Profile {
         let main = service.main().map(|main| main.id);
         if main.is_some() || self.name.is_empty() {
             let stated = service.problem.as_ref().filter(|_| main.is_none());
-            stated.map_or(service.name(), |step| step.name()).clone_into(&mut self.name);
+            stated
+                .map_or(service.name(), |step| step.name())
+                .clone_into(&mut self.name);
         }
         if main.is_some() {
             self.process = main;
@@ -82,7 +84,9 @@ impl Profile {
         let pid = service.main().map(|main| format!("pid:{}", main.id.pid));
         let earlier = self.reference.clone().filter(|name| !name.starts_with("pid:"));
         let is_exact = |name: &String| {
-            let mut others = services.iter().filter(|other| other.entity != *entity && other.main().is_some());
+            let mut others = services
+                .iter()
+                .filter(|other| other.entity != *entity && other.main().is_some());
             match select(name, services.iter()) {
                 Ok(chosen) if chosen.iter().all(|chosen| chosen.entity == *entity) => true,
                 _ => service.main().is_none() && others.all(|other| other.name_match(name).is_none()),

@@ -83,7 +83,10 @@ impl<'a> SceneBuilder<'a> {
     ) -> Self {
         let centre = NodeKey::Service(centre);
         // Requests that no known service has sent come from visitors.
-        for service in all.iter().filter(|service| service.work.rate.is_some_and(|rate| rate.value > 0.0)) {
+        for service in all
+            .iter()
+            .filter(|service| service.work.rate.is_some_and(|rate| rate.value > 0.0))
+        {
             let own = NodeKey::Service(service.entity.clone());
             if !service.listeners.is_empty() && links.iter().all(|link| link.callee != own) {
                 links.push(Link::new(NodeKey::Visitors, own, false));
@@ -130,7 +133,10 @@ impl<'a> SceneBuilder<'a> {
                 Some((service, profile)) => {
                     let callees = self.links.iter().filter(|link| link.caller == *key);
                     let callees = Vec::from_iter(callees.filter_map(|link| Some((link, described(&link.callee)?))));
-                    (self.service_node(key, service, profile), self.member(key, service, profile, callees))
+                    (
+                        self.service_node(key, service, profile),
+                        self.member(key, service, profile, callees),
+                    )
                 }
                 None => (self.outside_node(key), self.outside_member(key)),
             };
@@ -139,7 +145,10 @@ impl<'a> SceneBuilder<'a> {
         }
         // Visitors and addresses have no panes of their own, so those of the nearest service stay.
         for key in self.keys.iter().filter(|key| !matches!(key, NodeKey::Service(_))) {
-            let ends = self.links.iter().flat_map(|link| [(&link.caller, &link.callee), (&link.callee, &link.caller)]);
+            let ends = self
+                .links
+                .iter()
+                .flat_map(|link| [(&link.caller, &link.callee), (&link.callee, &link.caller)]);
             let neighbours = Vec::from_iter(ends.filter(|(near, _)| *near == key).map(|(_, far)| far));
             let nearest = self.keys.iter().find(|other| neighbours.contains(other));
             let neighbour = nearest.and_then(|nearest| scene.members.get(&nearest.id())).cloned();
@@ -148,14 +157,22 @@ impl<'a> SceneBuilder<'a> {
                 member.most_relevant = neighbour.most_relevant;
             }
         }
-        scene.name = scene.graph.nodes.first().map(|node| node.name.clone()).unwrap_or_default();
+        scene.name = scene
+            .graph
+            .nodes
+            .first()
+            .map(|node| node.name.clone())
+            .unwrap_or_default();
         verdict::add(&mut scene, self.input);
         scene
     }
 
     fn survey_request(&self) -> SurveyRequest {
         let is_member = |service: &Service| self.services.iter().any(|member| member.entity == service.entity);
-        let servers = self.all.iter().filter(|service| !service.servers.is_empty() && !is_member(service));
+        let servers = self
+            .all
+            .iter()
+            .filter(|service| !service.servers.is_empty() && !is_member(service));
         SurveyRequest {
             members: self.services.clone(),
             bystanders: servers.take(MAX_BYSTANDERS).cloned().collect(),
@@ -164,7 +181,9 @@ impl<'a> SceneBuilder<'a> {
     }
 
     fn failing_call_to(&self, key: &NodeKey) -> Option<&Link> {
-        self.links.iter().find(|link| link.callee == *key && link.failure.is_some())
+        self.links
+            .iter()
+            .find(|link| link.callee == *key && link.failure.is_some())
     }
 
     /// Returns the problem in which a node has its most direct part.
@@ -187,7 +206,10 @@ impl<'a> SceneBuilder<'a> {
             None if requests.is_some_and(Requests::are_succeeding) && !self.input.is_stale => Health::Healthy,
             None => Health::Unknown,
         };
-        let is_cause = service.problem.as_ref().is_some_and(|step| step.depth == 0 || step.condition.is_down);
+        let is_cause = service
+            .problem
+            .as_ref()
+            .is_some_and(|step| step.depth == 0 || step.condition.is_down);
         node.state = if is_cause {
             service.state()
         } else if is_down {
@@ -259,7 +281,11 @@ fn connected(centre: &NodeKey, links: &[Link]) -> Vec<NodeKey> {
     let mut next = 0;
     while let Some(&(key, is_downstream)) = reached.get(next) {
         for link in links {
-            let (near, far) = if is_downstream { (&link.caller, &link.callee) } else { (&link.callee, &link.caller) };
+            let (near, far) = if is_downstream {
+                (&link.caller, &link.callee)
+            } else {
+                (&link.callee, &link.caller)
+            };
             if near == key && !reached.contains(&(far, is_downstream)) {
                 reached.push((far, is_downstream));
             }
@@ -273,11 +299,16 @@ fn connected(centre: &NodeKey, links: &[Link]) -> Vec<NodeKey> {
 
 /// Returns a service of the sample, or an empty one. It takes over the problem of an earlier run that has no node.
 fn service_for(entity: &Entity, on_map: &[&Entity], all: &Services) -> Service {
-    let mut service = all.by_entity(entity).cloned().unwrap_or_else(|| Service::new(entity.clone()));
+    let mut service = all
+        .by_entity(entity)
+        .cloned()
+        .unwrap_or_else(|| Service::new(entity.clone()));
     let is_only_one = on_map.iter().filter(|other| is_same_program(other, entity)).count() == 1;
     let is_earlier_run = |other: &&Service| other.processes.is_empty() && is_same_program(&other.entity, entity);
     let has_running_namesake = || {
-        let mut others = all.iter().filter(|other| other.entity != *entity && other.main().is_some());
+        let mut others = all
+            .iter()
+            .filter(|other| other.entity != *entity && other.main().is_some());
         others.any(|other| is_same_program(&other.entity, entity))
     };
     // With several of one name, the problem may be that of another instance.
@@ -309,7 +340,11 @@ fn location(service: &Service) -> String {
     let shown = ports.iter().take(MAX_PORTS).map(|port| format!(":{port}"));
     let more = (ports.len() > MAX_PORTS).then(|| "\u{2026}".to_owned());
     let words = Vec::from_iter(kind.map(str::to_owned).into_iter().chain(shown).chain(more));
-    if words.is_empty() { "running".to_owned() } else { words.join(" ") }
+    if words.is_empty() {
+        "running".to_owned()
+    } else {
+        words.join(" ")
+    }
 }
 
 fn selection(service: &Service, profile: &Profile, problem: Option<Problem<'_>>) -> SelectedService {
@@ -317,8 +352,15 @@ fn selection(service: &Service, profile: &Profile, problem: Option<Problem<'_>>)
     let name = reference.unwrap_or(&profile.name).clone();
     let mut selected = SelectedService::new(ServiceRef::Local(name))
         .with_name(&profile.name)
-        .disabled(reference.is_none().then_some("it does not run, and its name now stands for another service"));
-    if let Some(main) = service.main().filter(|_| reference.is_some_and(|name| name.starts_with("pid:"))) {
+        .disabled(
+            reference
+                .is_none()
+                .then_some("it does not run, and its name now stands for another service"),
+        );
+    if let Some(main) = service
+        .main()
+        .filter(|_| reference.is_some_and(|name| name.starts_with("pid:")))
+    {
         selected = selected.with_start(main.id.start_ticks);
     }
     if let Some(Problem { finding, .. }) = problem {

@@ -86,7 +86,10 @@ impl Survey {
         if qd_pane::choice::test_root().is_none() {
             cache.update(sample);
         }
-        let ids = sample.processes.iter().filter_map(|process| process.info.container_id());
+        let ids = sample
+            .processes
+            .iter()
+            .filter_map(|process| process.info.container_id());
         ids.filter_map(|id| Some((id.to_owned(), cache.get(id)?))).collect()
     }
 }
@@ -115,9 +118,16 @@ fn directory(service: &Service, settings: &Settings) -> Option<String> {
     }
     let working = service.main().and_then(|main| ProcessDir::new(main.id.pid).cwd());
     let is_unit_file = |path: &&String| settings.launches.iter().any(|launch| launch.unit_files.contains(path));
-    let files = settings.files.iter().map(|file| &file.path).filter(|path| !is_unit_file(path));
+    let files = settings
+        .files
+        .iter()
+        .map(|file| &file.path)
+        .filter(|path| !is_unit_file(path));
     let parents = files.filter_map(|path| Some(Path::new(path).parent()?.to_str()?.to_owned()));
-    let mut candidates = working.into_iter().chain(parents).chain(settings.data_directories.iter().cloned());
+    let mut candidates = working
+        .into_iter()
+        .chain(parents)
+        .chain(settings.data_directories.iter().cloned());
     // A daemon usually works in the root directory, which says nothing about it.
     candidates.find(|path| path != "/" && rustix::fs::access(path.as_str(), Access::EXEC_OK).is_ok())
 }

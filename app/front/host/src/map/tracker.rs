@@ -57,9 +57,13 @@ impl Tracker {
     pub(super) fn update(&mut self, input: &Input<'_>) -> Scene {
         let sample = &*input.state.sample;
         let container_name = |id: &str| input.survey.container_names.get(id).cloned();
-        let finder = input.facts.service_finder(sample).with_container_names(container_name).with_connections();
+        let finder = input
+            .facts
+            .service_finder(sample)
+            .with_container_names(container_name)
+            .with_connections();
         let services = finder.all();
-        self.follow_restarts(&services, sample);
+        self.follow_restarts(&services, input);
         let centre = match self.centre.clone().map_or_else(|| self.resolve(&services, input), Ok) {
             Ok(centre) => self.centre.insert(centre).clone(),
             Err(error) => return self.unresolved(&error, &services, input),
@@ -89,7 +93,8 @@ impl Tracker {
 
         let builder = SceneBuilder::new(input, &services, &problems, links, centre);
         let members = builder.services();
-        self.profiles.retain(|entity, _| members.iter().any(|service| service.entity == *entity));
+        self.profiles
+            .retain(|entity, _| members.iter().any(|service| service.entity == *entity));
         for service in members {
             let setup = input.survey.setups.get(&service.entity);
             let profile = self.profiles.entry(service.entity.clone()).or_default();
@@ -114,12 +119,16 @@ impl Tracker {
             (Err(error), _) => return Err(error),
         };
         let first = chosen.into_iter().min_by_key(|service| !service.is_failing());
-        first.map(|service| service.entity.clone()).ok_or_else(|| SelectError::NotFound(self.name.clone()))
+        first
+            .map(|service| service.entity.clone())
+            .ok_or_else(|| SelectError::NotFound(self.name.clone()))
     }
 
     fn unresolved(&self, error: &SelectError, services: &Services, input: &Input<'_>) -> Scene {
         let is_missing = matches!(error, SelectError::NotFound(_));
-        let servers = services.iter().filter(|service| !service.servers.is_empty() || service.is_failing());
+        let servers = services
+            .iter()
+            .filter(|service| !service.servers.is_empty() || service.is_failing());
         let mut names = Vec::from_iter(servers.map(Service::name));
         names.sort_unstable();
         names.dedup();
@@ -135,7 +144,10 @@ impl Tracker {
             Headline::new(Health::Affected, format!("{error}. Its map appears when it starts."))
         } else {
             let names = names.join(", ");
-            Headline::new(Health::Affected, format!("{error}. Its map appears when it starts. Running here: {names}{more}."))
+            Headline::new(
+                Health::Affected,
+                format!("{error}. Its map appears when it starts. Running here: {names}{more}."),
+            )
         };
         let mut scene = Scene::default();
         scene.graph.headline = Some(headline);
@@ -149,10 +161,12 @@ impl Tracker {
     /// Moves the memory of a service that has stopped to the one that has taken its place.
     ///
     /// A program's entity changes when another parent or command starts it, and when its command is first read.
-    fn follow_restarts(&mut self, services: &Services, sample: &Sample) {
+    fn follow_restarts(&mut self, services: &Services, input: &Input<'_>) {
         let successors = self.profiles.iter().filter_map(|(entity, profile)| {
-            let is_running = services.by_entity(entity).is_some_and(|service| service.main().is_some());
-            let successor = (!is_running).then(|| successor(entity, profile, services, sample))??;
+            let is_running = services
+                .by_entity(entity)
+                .is_some_and(|service| service.main().is_some());
+            let successor = (!is_running).then(|| self.successor(entity, profile, services, input))??;
             Some((entity.clone(), successor.entity.clone()))
         });
         for (old, new) in Vec::from_iter(successors) {
@@ -165,8 +179,33 @@ impl Tracker {
             let (old, new) = (NodeKey::Service(old), NodeKey::Service(new));
             let rename = |key: NodeKey| if key == old { new.clone() } else { key };
             let calls = std::mem::take(&mut self.calls).into_iter();
-            self.calls = calls.map(|((caller, callee), seen)| ((rename(caller), rename(callee)), seen)).collect();
+            self.calls = calls
+                .map(|((caller, callee), seen)| ((rename(caller), rename(callee)), seen))
+                .collect();
         }
+    }
+
+    /// Returns the running service that has the process of a stopped one, or else its only new namesake.
+    fn successor<'a>(
+        &self,
+        entity: &Entity,
+        profile: &Profile,
+        services: &'a Services,
+        input: &Input<'_>,
+    ) -> Option<&'a Service> {
+        let sample = &input.state.sample;
+        if let Some(process) = profile.process.filter(|id| sample.process(*id).is_some()) {
+            return services.by_pid(process.pid);
+        }
+        // One that ran at the same time is another instance. In the past, an earlier run takes the place.
+        let is_other_run =
+            |started: Timestamp| !input.is_live || started.after(START_TOLERANCE) >= profile.last_running;
+        let mut candidates = services.iter().filter(|service| {
+            let is_namesake = is_same_program(&service.entity, entity) && service.name() == profile.name;
+            let started = service.main().map(|main| sample.start_time(main.id));
+            is_namesake && started.is_some_and(is_other_run) && !self.profiles.contains_key(&service.entity)
+        });
+        candidates.next().filter(|_| candidates.next().is_none())
     }
 
     /// Replaces a program that no longer runs by the only one of its name on the map. Facts outlive a restart.
@@ -174,7 +213,9 @@ impl Tracker {
         let NodeKey::Service(entity) = key else {
             return key.clone();
         };
-        let is_running = services.by_entity(entity).is_some_and(|service| service.main().is_some());
+        let is_running = services
+            .by_entity(entity)
+            .is_some_and(|service| service.main().is_some());
         if entity.kind != EntityKind::Program || is_running || self.profiles.contains_key(entity) {
             return key.clone();
         }
@@ -196,7 +237,9 @@ impl Tracker {
         let profiles = &self.profiles;
         let is_relevant = |key: &NodeKey| match key {
             NodeKey::Service(entity) => {
-                let has_served = profiles.get(entity).is_some_and(|profile| !profile.listeners.is_empty());
+                let has_served = profiles
+                    .get(entity)
+                    .is_some_and(|profile| !profile.listeners.is_empty());
                 has_served || services.by_entity(entity).is_some()
             }
             _ => true,
@@ -213,20 +256,6 @@ pub(super) fn is_same_program(one: &Entity, other: &Entity) -> bool {
     one.kind == EntityKind::Program && other.kind == EntityKind::Program && one.name == other.name
 }
 
-/// Returns the running service that has the process of a stopped one, or else its only new namesake.
-fn successor<'a>(entity: &Entity, profile: &Profile, services: &'a Services, sample: &Sample) -> Option<&'a Service> {
-    if let Some(process) = profile.process.filter(|id| sample.process(*id).is_some()) {
-        return services.by_pid(process.pid);
-    }
-    let is_replacement = |service: &&Service| {
-        let started = service.main().map(|main| sample.start_time(main.id));
-        let is_new = started.is_some_and(|started| started.after(START_TOLERANCE) >= profile.last_running);
-        is_new && is_same_program(&service.entity, entity) && service.name() == profile.name
-    };
-    let mut candidates = services.iter().filter(is_replacement);
-    candidates.next().filter(|_| candidates.next().is_none())
-}
-
 /// Returns whether a link's caller is too short-lived for a node of its own.
 fn is_passing_client(link: &Link, centre: &Entity, services: &Services, sample: &Sample) -> bool {
     let NodeKey::Service(entity) = &link.caller else {
@@ -234,6 +263,8 @@ fn is_passing_client(link: &Link, centre: &Entity, services: &Services, sample: 
     };
     let is_plain_client = |service: &Service| service.servers.is_empty() && !service.is_failing();
     let client = services.by_entity(entity).filter(|service| is_plain_client(service));
-    let age = client.and_then(Service::main).map(|main| sample.time.since(sample.start_time(main.id)));
+    let age = client
+        .and_then(Service::main)
+        .map(|main| sample.time.since(sample.start_time(main.id)));
     entity.kind == EntityKind::Program && entity != centre && age.is_some_and(|age| age < MIN_CLIENT_AGE)
 }

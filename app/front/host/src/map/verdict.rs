@@ -9,7 +9,9 @@ use super::{scene::Scene, tracker::Input};
 
 /// Adds the verdict to a scene whose first node is the centre.
 pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
-    let Some(centre) = scene.graph.nodes.first() else { return };
+    let Some(centre) = scene.graph.nodes.first() else {
+        return;
+    };
     let finding_of = |node: &Node| scene.members.get(&node.id)?.finding.as_deref();
     let own = finding_of(centre);
     let nearby = scene.graph.nodes.iter().find_map(finding_of);
@@ -18,14 +20,20 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
         _ if input.is_stale => Headline::new(Health::Affected, "Sampling has stalled, so this map is out of date"),
         (Some(finding), _) => Headline::new(Health::Failing, &finding.summary),
         _ if centre.health.is_problem() => {
-            let harm = if centre.error_share.is_some() { "fails requests, and no cause is known yet" } else { "is not running" };
+            let harm = if centre.error_share.is_some() {
+                "fails requests, and no cause is known yet"
+            } else {
+                "is not running"
+            };
             Headline::new(centre.health, format!("{name} {harm}"))
         }
         // Nothing shows that the centre suffers from it.
         (None, Some(finding)) => Headline::new(Health::Affected, format!("Near {name}: {}", finding.summary)),
         (None, None) => without_problem(centre, input),
     };
-    let impact = nearby.filter(|_| !input.is_stale).map(|finding| impact(scene, finding, input));
+    let impact = nearby
+        .filter(|_| !input.is_stale)
+        .map(|finding| impact(scene, finding, input));
     scene.impact = impact.unwrap_or_default();
     scene.graph.headline = Some(headline);
 }

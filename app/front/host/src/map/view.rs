@@ -24,7 +24,11 @@ impl View for MapView {
     const KIND: &'static str = "service";
 
     fn title(&self, _: &Context) -> String {
-        let name = if self.scene.name.is_empty() { &self.name } else { &self.scene.name };
+        let name = if self.scene.name.is_empty() {
+            &self.name
+        } else {
+            &self.scene.name
+        };
         format!("map \u{25b8} {name}")
     }
 
@@ -42,7 +46,8 @@ impl View for MapView {
         let details = ActionSpec::new("Enter, d", label, Action::ShowDetails).hint(hint);
         let moves = ServiceMap::actions().into_iter().map(|spec| spec.map(Action::Move));
         let all = [details].into_iter().chain(moves);
-        all.map(|spec| spec.require(member.is_some(), "the map is empty")).collect()
+        all.map(|spec| spec.require(member.is_some(), "the map is empty"))
+            .collect()
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
@@ -79,7 +84,11 @@ impl View for MapView {
 
     fn status(&self, _: &Context) -> String {
         let has_map = self.map.selected().is_some();
-        if has_map { self.scene.impact.clone() } else { String::new() }
+        if has_map {
+            self.scene.impact.clone()
+        } else {
+            String::new()
+        }
     }
 
     fn summary(&self, _: &Context) -> Option<Line> {

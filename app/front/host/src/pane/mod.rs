@@ -16,7 +16,7 @@ mod problems;
 mod rows;
 mod service_files;
 mod services;
-mod source;
+pub(crate) mod source;
 mod verdict;
 mod view;
 mod vitals;

@@ -19,10 +19,10 @@ use loader::Loader;
 
 /// A snapshot with the changes and facts that were known at its time.
 #[derive(Clone, Default)]
-pub(super) struct HostData {
-    pub(super) snapshot: Arc<HostSnapshot>,
-    pub(super) changes: Arc<[Change]>,
-    pub(super) facts: HostFacts,
+pub(crate) struct HostData {
+    pub(crate) snapshot: Arc<HostSnapshot>,
+    pub(crate) changes: Arc<[Change]>,
+    pub(crate) facts: HostFacts,
 }
 
 impl From<(HostSnapshot, Arc<[Change]>, HostFacts)> for HostData {
@@ -41,7 +41,7 @@ enum Origin {
 }
 
 /// The samples and findings that one host pane shows.
-pub(super) struct HostSource {
+pub(crate) struct HostSource {
     origin: Origin,
     /// The loader of the past, while a time is chosen.
     loader: Option<Loader>,
@@ -51,7 +51,7 @@ pub(super) struct HostSource {
 
 impl HostSource {
     /// Connects to the session's host engine, or to the recording in a replay. New data wakes the session.
-    pub(super) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
+    pub(crate) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
         let origin = match context.replay {
             Some(recording) => Origin::Replay(recording.clone()),
             None => Origin::Live(LiveSource::open(context)?),
@@ -69,7 +69,7 @@ impl HostSource {
     }
 
     /// Moves to a time in the past, or back to live data. The state is loaded in the background.
-    pub(super) fn set_time(&mut self, at: Option<Timestamp>) {
+    pub(crate) fn set_time(&mut self, at: Option<Timestamp>) {
         let Some(at) = at.or(self.end()) else {
             self.loader = None;
             return;
@@ -93,7 +93,7 @@ impl HostSource {
     }
 
     /// Returns the state at the chosen time. Its snapshot is the same `Arc` until something changes.
-    pub(super) fn data(&self) -> HostData {
+    pub(crate) fn data(&self) -> HostData {
         match (&self.loader, &self.origin) {
             (Some(loader), _) => loader.data(),
             (None, Origin::Live(live)) => live.data(),
@@ -102,7 +102,7 @@ impl HostSource {
     }
 
     /// Returns the incidents of the present, whatever time is chosen. A replay has none.
-    pub(super) fn incidents(&self) -> Option<Arc<[Incident]>> {
+    pub(crate) fn incidents(&self) -> Option<Arc<[Incident]>> {
         match &self.origin {
             Origin::Live(live) => live.incidents(),
             Origin::Replay(_) => None,
@@ -110,7 +110,7 @@ impl HostSource {
     }
 
     /// Returns the end of the recording in a replay.
-    pub(super) fn end(&self) -> Option<Timestamp> {
+    pub(crate) fn end(&self) -> Option<Timestamp> {
         match &self.origin {
             Origin::Live(_) => None,
             Origin::Replay(recording) => recording.end,
@@ -118,7 +118,7 @@ impl HostSource {
     }
 
     /// Returns the live engine. A replay has none.
-    pub(super) fn engine(&self) -> Option<&dyn Handle> {
+    pub(crate) fn engine(&self) -> Option<&dyn Handle> {
         match &self.origin {
             Origin::Live(live) => Some(live.handle()),
             Origin::Replay(_) => None,
