@@ -6,8 +6,8 @@ use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, cur
 use serde_json::{Value, json};
 
 use crate::{
-    Catalog, Change, ChangePlan, DeletionPlan, Description, Drain, DrainedPod, Error, Resource, Revision, Scope,
-    SecretEntry, Target, change, deletion, describe,
+    Catalog, Change, ChangePlan, DeletionPlan, Description, Drain, DrainedPod, Error, ObjectName, Resource, Revision,
+    Scope, SecretEntry, Target, change, deletion, describe,
     discovery::{self, array, text},
     drain, helm, rollout, secret,
 };
@@ -35,6 +35,11 @@ impl ObjectRef {
     /// Returns `KIND/NAME`, such as `pod/web-0`.
     pub fn label(&self) -> String {
         format!("{}/{}", self.resource.kind.to_lowercase(), self.name)
+    }
+
+    /// Returns the name that findings give it.
+    pub fn object_name(&self) -> ObjectName {
+        ObjectName::new(&self.resource.kind, &self.namespace, &self.name)
     }
 
     /// Returns its path in the API.
@@ -118,6 +123,8 @@ pub enum Operation {
     PlanDelete(Vec<ObjectRef>),
     /// Like [`Operation::Delete`], for a user who has not seen the plan. Refused if volumes may be deleted.
     DeleteUnplanned,
+    /// Returns the [`Reply::WorkloadPlan`] of a restart of the workload that controls a pod or ReplicaSet.
+    PlanOwnerRestart,
 }
 
 impl Operation {
@@ -134,6 +141,7 @@ impl Operation {
                 | Operation::Plan(_)
                 | Operation::PlanDrain
                 | Operation::PlanDelete(_)
+                | Operation::PlanOwnerRestart
         )
     }
 }
@@ -170,6 +178,8 @@ pub enum Reply {
     Drain(Drain),
     /// A deletion to confirm.
     DeletionPlan(DeletionPlan),
+    /// The workload that controls an object, and a change of it to confirm.
+    WorkloadPlan(ObjectRef, ChangePlan),
 }
 
 pub(crate) async fn run(
@@ -198,6 +208,14 @@ pub(crate) async fn run(
         }
         Operation::RevealSecret => secret::decode(target, &target.read(client).await?).map(Reply::Secret),
         Operation::Plan(change) => change::plan(client, target, change).await.map(Reply::ChangePlan),
+        Operation::PlanOwnerRestart => {
+            let mut owner = find_owner(client, catalog, target).await?;
+            if owner.resource.is("replicasets") {
+                owner = find_owner(client, catalog, &owner).await?;
+            }
+            let plan = change::plan(client, &owner, Change::Restart).await?;
+            Ok(Reply::WorkloadPlan(owner, plan))
+        }
         Operation::Apply(plan) => change::apply(client, target, &plan).await.map(Reply::Changed),
         Operation::PlanDrain => drain::plan(client, target).await.map(Reply::DrainPlan),
         Operation::Drain(confirmed) => drain::start(client, target, &confirmed).await.map(Reply::Drain),

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::{
     Error, ObjectRef, Resource,
     discovery::{array, text},
+    findings::Command,
     loss, rollout,
 };
 
@@ -39,6 +40,8 @@ pub struct ChangePlan {
     pub notes: Vec<String>,
     /// Whether persistent volume claims are deleted.
     pub deletes_volumes: bool,
+    /// For a restart, the kubectl command that sends the same request.
+    pub command: Option<String>,
     /// The notes that must still be the same when the change is made.
     losses: Vec<String>,
 }
@@ -251,6 +254,8 @@ pub(crate) async fn plan(client: &Client, target: &ObjectRef, change: Change) ->
         summary,
         notes,
         deletes_volumes: deleted_claims(&object, change).is_some(),
+        command: (change == Change::Restart)
+            .then(|| Command::on("rollout restart", &target.object_name()).to_shell(client)),
         losses,
     })
 }

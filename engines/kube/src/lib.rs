@@ -21,11 +21,13 @@ mod loss;
 mod oneshot;
 pub mod path;
 mod quantity;
+mod recovery;
 mod rollout;
 mod row;
 mod secret;
 mod table;
 mod usage;
+mod workload;
 mod yaml;
 
 pub use actions::{LogMode, ObjectRef, Operation, Reply, Tool};
@@ -43,6 +45,7 @@ pub use get::{Listing, Manifest, Manifests, Selection, fetch_manifests, fetch_se
 pub use helm::HELM_RELEASES;
 pub use oneshot::RolloutState;
 pub use quantity::parse_quantity;
+pub use recovery::{Recovery, RecoveryOutcome, RecoveryWatch};
 pub use rollout::Revision;
 pub use row::{Row, RowFields, RowHealth};
 pub use secret::SecretEntry;

@@ -45,7 +45,7 @@ pub enum RolloutState {
     Complete,
 }
 
-fn rollout_state(target: &ObjectRef, object: &Value) -> Result<RolloutState, Error> {
+pub(crate) fn rollout_state(target: &ObjectRef, object: &Value) -> Result<RolloutState, Error> {
     let (spec, status) = (&object["spec"], &object["status"]);
     let count = |key: &str| status[key].as_u64().unwrap_or(0);
     let refuse = |reason: &str| Err(Error::Unavailable(format!("{} {reason}", target.label())));

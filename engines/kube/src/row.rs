@@ -3,7 +3,7 @@
 use qd_core::{Bytes, Fields, Timestamp, ValueRef};
 
 use crate::{
-    Column, ColumnType,
+    Column, ColumnType, ObjectName,
     age::{format_age, parse_age},
     quantity::parse_quantity,
     table::parse_ratio,
@@ -79,6 +79,8 @@ pub struct Row {
     /// Its health.
     pub health: RowHealth,
     pub(crate) generation: i64,
+    /// `KIND/NAME` of the Deployment, StatefulSet or DaemonSet that controls it.
+    pub(crate) workload: Option<Box<str>>,
     pub(crate) cells: Box<[Cell]>,
     /// The time at which its restarts stop counting, and its health from then on.
     pub(crate) recovery: Option<(Timestamp, RowHealth)>,
@@ -93,6 +95,12 @@ impl Row {
     /// Returns the object's name.
     pub fn name(&self) -> &str {
         self.key.split_once('/').unwrap_or_default().1
+    }
+
+    /// Returns the Deployment, StatefulSet or DaemonSet that controls the object, according to its metadata.
+    pub fn workload(&self) -> Option<ObjectName> {
+        let (kind, name) = self.workload.as_ref()?.split_once('/')?;
+        Some(ObjectName::new(kind, self.namespace(), name))
     }
 
     /// Returns a cell as kubectl would print it at `now`. It may contain control characters.

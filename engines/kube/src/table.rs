@@ -18,6 +18,7 @@ use crate::{
     helm::{self, Release},
     row::Cell,
     usage::{Measure, Sample, Usage},
+    workload::{self, Owner, OwnerLabels},
 };
 
 /// The allowed difference between the server's age of an object and ours, for latency and clock skew.
@@ -98,6 +99,10 @@ pub(crate) struct Metadata {
     pub(crate) creation_timestamp: Option<String>,
     #[serde(deserialize_with = "nullable")]
     pub(crate) generation: i64,
+    #[serde(deserialize_with = "nullable")]
+    pub(crate) labels: OwnerLabels,
+    #[serde(deserialize_with = "nullable")]
+    pub(crate) owner_references: Vec<Owner>,
 }
 
 /// The meaning of a column's cells.
@@ -359,6 +364,7 @@ impl Table {
             self.rows[index] = Arc::new(Row {
                 key: row.key.clone(),
                 uid: row.uid.clone(),
+                workload: row.workload.clone(),
                 cells,
                 ..**row
             });
@@ -466,6 +472,7 @@ impl Table {
             created,
             health,
             generation: metadata.generation,
+            workload: workload::owner_of(&metadata.owner_references, &metadata.labels).map(Box::from),
             cells: self.columns.iter().map(cell).collect(),
             recovery: None,
         };

@@ -3,9 +3,13 @@
 mod cli;
 mod discovery;
 mod logs;
+mod map;
 mod pane;
 mod problems;
+mod restarts;
+mod task;
 mod tasks;
+mod verbs;
 mod why;
 
 use qd_command::Commands;
@@ -13,12 +17,13 @@ use qd_pane::Front;
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
-    &[problems::KIND],
+    &[problems::KIND, map::KIND],
     &[
         &Commands::new::<cli::KubeCommands>(),
         &discovery::DETECTOR,
         &logs::SCHEME,
         &logs::RESOLVER,
+        &map::MAP,
         &tasks::TASKS,
         &why::WORKER,
     ],

@@ -53,7 +53,9 @@ impl ObjectName {
         })
     }
 
-    pub(crate) fn from_entity(entity: &Entity) -> ObjectName {
+    /// Returns the object that an entity of a cluster's window stands for.
+    #[must_use]
+    pub fn from_entity(entity: &Entity) -> ObjectName {
         let (kind, name) = entity.name.split_once('/').unwrap_or(("", &entity.name));
         ObjectName::new(kind, &entity.instance, name)
     }

@@ -280,6 +280,33 @@ impl Graph {
                 names.extend(calls::config_maps(self.spec(workload), &workload.namespace));
             }
         }
+        self.read_named_config_maps(reader, names).await;
+    }
+
+    /// Returns each workload of a known namespace with each existing Service that its configuration names.
+    pub(super) async fn calls_within(&mut self, reader: &Reader<'_>, name: &str) -> BTreeSet<(ObjectName, ObjectName)> {
+        let specs = self
+            .namespaces
+            .get(name)
+            .map(|namespace| namespace.specs.clone())
+            .unwrap_or_default();
+        let used = BTreeSet::from_iter(specs.values().flat_map(|spec| calls::config_maps(spec, name)));
+        self.read_named_config_maps(reader, used).await;
+        let mut found = BTreeSet::new();
+        for (workload, spec) in &specs {
+            for call in calls::configured(spec, name, &self.config_maps) {
+                let target = self
+                    .service_name(&call.host, name, false)
+                    .or_else(|| self.service_at(&call.host));
+                if let Some(service) = target.filter(|target| self.service(target).is_some()) {
+                    found.insert((workload.clone(), service));
+                }
+            }
+        }
+        found
+    }
+
+    async fn read_named_config_maps(&mut self, reader: &Reader<'_>, names: BTreeSet<ObjectName>) {
         let mut names = Vec::from_iter(names);
         names.retain(|name| !self.config_maps.contains_key(name));
         let capacity = MAX_CONFIG_MAPS.saturating_sub(self.config_maps.len());

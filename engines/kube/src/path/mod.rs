@@ -9,6 +9,7 @@ mod entry;
 mod graph;
 mod hops;
 mod lines;
+mod map;
 mod namespace;
 mod probe;
 mod reach;
@@ -35,6 +36,7 @@ use self::{
     survey::Survey,
 };
 use crate::{ObjectName, age, findings::activity};
+pub use map::{CallMap, MapNode, NodeHealth, PodCounts, fetch_map};
 pub use reach::RouteDoubt;
 pub use request::{Error, Measurement, Observer, Request, Step, StepStatus, Subject, Trace};
 

@@ -23,6 +23,9 @@ pub(super) struct Pod {
     pub(super) labels: Value,
     pub(super) address: String,
     pub(super) is_ready: bool,
+    pub(super) is_finished: bool,
+    /// The restarts of all its containers.
+    pub(super) restarts: u64,
     pub(super) created: Option<Timestamp>,
 }
 
@@ -49,7 +52,15 @@ impl Pod {
         let parent = parents.get(&controller).cloned().unwrap_or_else(by_name);
         let mut conditions = array(&object["status"]["conditions"]).iter();
         let is_ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        let status = &object["status"];
+        let containers = array(&status["initContainerStatuses"])
+            .iter()
+            .chain(array(&status["containerStatuses"]));
         Self {
+            is_finished: matches!(text(&status["phase"]), "Succeeded" | "Failed"),
+            restarts: containers
+                .filter_map(|container| container["restartCount"].as_u64())
+                .sum(),
             workload: parent.unwrap_or_else(|| controller.clone()),
             controller,
             name,

@@ -16,13 +16,13 @@ use qd_pane::{
 use super::{Context, KubeView, OBJECTS, Position, delete, drain::DrainProgress, rows::Item};
 use crate::{
     cli::guard::guarded_command,
+    verbs::READ_ONLY,
     why::{WhyLink, why_action},
 };
 
 const MAX_PENDING: usize = 16;
 const MAX_HISTORY: usize = 32;
 const NO_ROW: &str = "no row is selected";
-pub(super) const READ_ONLY: &str = "this pane is read-only";
 const FAILING: &str = "health:failing";
 
 #[derive(Clone)]
@@ -68,6 +68,14 @@ pub(super) struct PendingCommand {
     cluster: Option<ClusterRef>,
     /// Names the pane that the reply opens, or is the message for its success.
     label: String,
+    /// The kubectl command that it equals, if it restarts the object.
+    restart_command: Option<String>,
+}
+
+impl PendingCommand {
+    pub(super) fn is_restart(&self) -> bool {
+        self.restart_command.is_some()
+    }
 }
 
 impl KubeView {
@@ -384,27 +392,36 @@ impl KubeView {
             Command::Run(object, _) => Some(object.clone()),
             _ => None,
         };
+        let restart_command = match &command {
+            Command::Run(_, Operation::Apply(plan)) if plan.change == Change::Restart => plan.command.clone(),
+            _ => None,
+        };
         let reply = self.handle.request(command)?;
         self.pending.push(PendingCommand {
             reply,
             object,
             cluster: self.cluster.clone(),
             label,
+            restart_command,
         });
         Ok(())
     }
 
     pub(super) fn collect_replies(&mut self, cx: &mut Context) {
         for mut pending in std::mem::take(&mut self.pending) {
-            let result = match pending.reply.try_take() {
-                None => {
-                    self.pending.push(pending);
-                    continue;
-                }
-                Some(Ok(Ok(reply))) => self.use_reply(reply, pending, cx),
-                Some(Ok(Err(error))) => Err(refused(error)),
-                Some(Err(error)) => Err(refused(error)),
+            let Some(reply) = pending.reply.try_take() else {
+                self.pending.push(pending);
+                continue;
             };
+            let reply = reply.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())));
+            if let (Some(cluster), Some(object), Some(command)) =
+                (&pending.cluster, &pending.object, &pending.restart_command)
+            {
+                self.restarts.add(cluster, object, command, reply.as_ref().err());
+            }
+            let result = reply
+                .map_err(refused)
+                .and_then(|reply| self.use_reply(reply, pending, cx));
             result.unwrap_or_else(|error| cx.error(error));
         }
     }

@@ -1,6 +1,6 @@
 //! The methods for a pane that wraps this one.
 
-use qd_kube::{Scope, Target};
+use qd_kube::{ObjectName, Scope, Target};
 use qd_kube_client::{ClientConfig, ClusterId};
 use qd_pane::Refused;
 
@@ -13,6 +13,7 @@ pub(crate) struct Connection {
     /// The cluster that `config` must name; `None` until a table has been shown.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) scope: Scope,
+    pub(crate) is_read_only: bool,
 }
 
 impl KubeView {
@@ -24,7 +25,13 @@ impl KubeView {
             config: client,
             cluster: self.cluster.as_ref().map(|cluster| cluster.id),
             scope: self.chosen_scope(),
+            is_read_only: self.is_read_only,
         }
+    }
+
+    /// Asks about a workload's restart once [`KubeView::go_to_object`] has loaded its table. `None` withdraws that.
+    pub(crate) fn request_restart(&mut self, workload: Option<ObjectName>) {
+        self.requested_restart = workload;
     }
 
     /// Returns whether a table has been loaded, and the cluster still responds.

@@ -16,9 +16,11 @@ use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Cursor, Detail, Field, FieldKind, FilterPrompt, Focus, InputError, Line, Row,
     RowSource, Scroll, Tab, TableAreas, View, format, line,
+    verbs::{SelectedService, ServiceVerb},
 };
 use qd_kube::{
-    Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target, UsageState,
+    Command, Error, KubeConfig, KubeEngine, ObjectName, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target,
+    UsageState,
 };
 use qd_kube_client::{ClientConfig, ClusterRef, Error as ClientError};
 use qd_mux::PaneSpec;
@@ -29,6 +31,7 @@ use qd_pane::{
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 
+use crate::{restarts::RestartLog, verbs};
 use actions::{Action, PendingCommand};
 use detail::DetailLoader;
 use drain::DrainProgress;
@@ -129,6 +132,9 @@ pub(crate) struct KubeView {
     deletions: delete::Deletions,
     /// The objects of the open question, while it waits for the plan of their deletion.
     unplanned: Vec<ObjectRef>,
+    /// The workload whose restart is planned as soon as its table has been loaded.
+    requested_restart: Option<ObjectName>,
+    pub(crate) restarts: RestartLog,
     /// The tab at the last change of the selection.
     last_tab: usize,
     version: u64,
@@ -138,18 +144,17 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     Ok(Box::new(open_resources(context, spec)?))
 }
 
+/// Parses the option `read-only`.
+pub(crate) fn is_read_only(spec: &PaneSpec) -> Result<bool, Refused> {
+    let value = option(spec, "read-only").unwrap_or("false");
+    let invalid = |_| Refused(format!("invalid `read-only` value `{value}`: expected true or false"));
+    value.parse().map_err(invalid)
+}
+
 /// Opens the tables of objects, kinds, namespaces and contexts.
 pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<KubePane, Refused> {
     let text = |key| option(spec, key).map(str::to_owned);
-    let read_only = match option(spec, "read-only") {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(other) => {
-            return Err(Refused(format!(
-                "invalid `read-only` value `{other}`: expected true or false"
-            )));
-        }
-    };
+    let read_only = is_read_only(spec)?;
     let kubeconfig = option(spec, "kubeconfig").map(|file| base_dir(spec).join(file));
     let target = Target {
         resource: text("resource").unwrap_or_else(|| "pods".to_owned()),
@@ -191,6 +196,8 @@ pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Resu
         width: 0,
         deletions: delete::Deletions::default(),
         unplanned: Vec::new(),
+        requested_restart: None,
+        restarts: RestartLog::new(context),
         last_tab: OBJECTS,
         version: 0,
     };
@@ -359,6 +366,7 @@ impl View for KubeView {
             self.list.sync();
         }
         self.selection_changed(cx);
+        self.plan_requested_restart(cx);
         self.update_drain();
         self.fit_columns(cx);
         if self.drain.is_some()
@@ -380,6 +388,17 @@ impl View for KubeView {
         if std::mem::replace(&mut self.last_tab, cx.tab()) != cx.tab() && matches!(cx.tab(), KINDS | NAMESPACES) {
             let _ignored_while_busy = self.handle.call(Command::Discover);
         }
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        let (object, row) = self.selected_object(cx).filter(|_| self.sheet.is_none())?;
+        let workload = if object.resource.has_rollouts() {
+            object.object_name()
+        } else {
+            row.workload()?
+        };
+        let selection = verbs::selection(&workload, self.list.table.as_ref()?.cluster(), self.is_read_only);
+        Some(selection.with_own_key(ServiceVerb::Logs, "l"))
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {
@@ -599,6 +618,13 @@ impl View for KubeView {
 impl SessionHooks for KubeView {
     fn resize(&mut self, size: Size) {
         self.width = size.cols;
+    }
+
+    fn poll_events(&mut self, cx: &mut Context) {
+        // A restart is recorded when it happens, even if the user has gone to another tab.
+        if self.pending.iter().any(PendingCommand::is_restart) {
+            self.collect_replies(cx);
+        }
     }
 
     /// Keeps a Secret's values out of dumps, previews and screen events.

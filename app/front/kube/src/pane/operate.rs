@@ -6,19 +6,20 @@ use qd_pane::Refused;
 
 use super::{
     Context, KubeView, OBJECTS,
-    actions::{Action, Question, READ_ONLY},
+    actions::{Action, Question},
     confirm::Confirmation,
     delete,
     drain::{self, DrainProgress},
     sheet::{self, Sheet, SheetKind},
 };
+use crate::{restarts, verbs::READ_ONLY};
 
 const DRAIN_RUNNING: &str = "this pane is already draining a node";
 
 fn question(object: &ObjectRef, plan: &ChangePlan) -> Confirmation {
     Confirmation {
         question: plan.question(object),
-        notes: plan.notes.clone(),
+        notes: restarts::notes(plan),
         typed: plan.needs_typed_name().then(|| object.name.clone()),
     }
 }
@@ -54,6 +55,10 @@ impl KubeView {
                 read("H", "show the rollout history", Operation::ListRevisions).hint("history"),
                 self.undo_action(object),
             ]);
+        } else if let Some(workload) = row.workload() {
+            let plan = Action::Run(object.clone(), Operation::PlanOwnerRestart);
+            let restart = ActionSpec::new("R", format!("restart the rollout of {workload}\u{2026}"), plan);
+            all.push(restart.require(!self.is_read_only, READ_ONLY));
         }
         if resource.is("nodes") {
             let mut columns = self.list.table.iter().flat_map(|table| &table.columns);
@@ -131,6 +136,31 @@ impl KubeView {
         }
     }
 
+    /// Plans the restart that the Problems tab has asked for, once the table that has its workload is loaded.
+    pub(super) fn plan_requested_restart(&mut self, cx: &mut Context) {
+        let Some(table) = self.list.table.clone() else { return };
+        let Some(workload) = self.requested_restart.take() else {
+            return;
+        };
+        let row = table.position(&format!("{}/{}", workload.namespace, workload.name));
+        let object = row.ok().map(|index| table.object(&table.rows[index]));
+        let result = match object.filter(|object| object.object_name() == workload) {
+            Some(object) => self.run_action(Action::Run(object, Operation::Plan(Change::Restart)), cx),
+            None => Err(Refused(format!("{workload} not found"))),
+        };
+        result.unwrap_or_else(|error| cx.error(error));
+    }
+
+    fn confirm_change(&mut self, object: ObjectRef, plan: ChangePlan, cx: &mut Context) {
+        let question = question(&object, &plan);
+        self.confirm(
+            object.clone(),
+            question,
+            Action::Run(object, Operation::Apply(plan)),
+            cx,
+        );
+    }
+
     /// Uses the reply to an operation on `object`.
     pub(super) fn use_operation_reply(
         &mut self,
@@ -181,14 +211,8 @@ impl KubeView {
                 object.label()
             )),
             Reply::Object(found) => self.show_object(&found.resource.full_name(), &found.namespace, &found.name, cx)?,
-            Reply::ChangePlan(plan) => {
-                self.confirm(
-                    object.clone(),
-                    question(&object, &plan),
-                    Action::Run(object, Operation::Apply(plan)),
-                    cx,
-                );
-            }
+            Reply::ChangePlan(plan) => self.confirm_change(object, plan, cx),
+            Reply::WorkloadPlan(workload, plan) => self.confirm_change(workload, plan, cx),
             Reply::Revisions(all) => self.open_sheet(SheetKind::Revisions, object, sheet::revision_lines(&all), cx),
             Reply::Secret(entries) => self.open_sheet(SheetKind::Secret, object, sheet::secret_lines(&entries), cx),
             Reply::DrainPlan(pods) => {

@@ -1,41 +1,42 @@
 //! Lists a cluster's incidents for the session.
 
-use qd_diagnosis::{Diagnosis, Step, diagnose};
-use qd_kit::service::{ServiceRef, Workload};
-use qd_kube::{FindingTracker, Findings};
+use std::collections::BTreeMap;
+
+use qd_diagnosis::{Diagnosis, Report};
+use qd_kube::{FindingTracker, Findings, ObjectName};
 use qd_kube_client::ClusterRef;
 use qd_pane::incident::{HarmedService, Incident};
 
-/// The kinds that have a service's tab.
-const WORKLOAD_KINDS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
+use crate::verbs;
 
 /// Returns the key by which the session recognises a finding, whichever pane reports it.
 pub(super) fn finding_key(cluster: &ClusterRef, key: &str) -> String {
     format!("kube {} finding {key}", cluster.id)
 }
 
-fn workload_of(step: &Step, cluster: &ClusterRef) -> Option<HarmedService> {
-    let (kind, name) = step.entity.name.split_once('/')?;
-    if !WORKLOAD_KINDS.contains(&kind) {
-        return None;
-    }
-    let mut workload = Workload::new(&step.entity.name, &step.entity.instance);
-    workload.context.clone_from(&cluster.config.context);
-    let kubeconfig = cluster.config.kubeconfig.as_ref();
-    workload.kubeconfig = kubeconfig.map(|files| files.display().to_string());
-    Some(HarmedService::new(name, ServiceRef::Workload(workload)))
-}
-
 /// Returns the failing workload that is closest to the cause, or else any that the cause affects.
-fn harmed_workload(diagnosis: &Diagnosis, cluster: &ClusterRef) -> Option<HarmedService> {
+fn harmed_workload(diagnosis: &Diagnosis) -> Option<ObjectName> {
     let affected = diagnosis.steps().filter(|step| step.is_on_path());
-    let mut steps = diagnosis.victims().chain(affected);
-    steps.find_map(|step| workload_of(step, cluster))
+    let steps = diagnosis.victims().chain(affected);
+    steps
+        .map(|step| ObjectName::from_entity(&step.entity))
+        .find(ObjectName::is_workload)
 }
 
-/// Returns the incidents of a check, which `tracker` must have been updated with.
-pub(super) fn list(all: &Findings, tracker: &FindingTracker, cluster: &ClusterRef) -> Vec<Incident> {
-    let report = diagnose(std::slice::from_ref(&all.window));
+/// Returns the workload that each finding harms, by the finding's key.
+pub(super) fn harmed_workloads(report: &Report) -> BTreeMap<String, ObjectName> {
+    let entry = |diagnosis: &Diagnosis| Some((diagnosis.cause.condition.key.clone(), harmed_workload(diagnosis)?));
+    report.diagnoses.iter().filter_map(entry).collect()
+}
+
+/// Returns the incidents of a check, which `report` diagnoses and `tracker` has been updated with.
+pub(super) fn list(
+    all: &Findings,
+    report: &Report,
+    tracker: &FindingTracker,
+    cluster: &ClusterRef,
+    is_read_only: bool,
+) -> Vec<Incident> {
     let mut findings = Vec::from_iter(tracker.open_incidents(&all.window.scope));
     // An incident is described by its worst finding that still holds.
     let diagnosis_of = |key: &str| report.diagnoses.iter().find(|own| own.cause.condition.key == key);
@@ -44,7 +45,8 @@ pub(super) fn list(all: &Findings, tracker: &FindingTracker, cluster: &ClusterRe
     for (id, finding) in findings {
         let diagnosis = diagnosis_of(&finding.key);
         let victims = diagnosis.into_iter().flat_map(Diagnosis::victims);
-        let victims = victims.map(|step| format!("kube {} object {} {}", cluster.id, step.entity.instance, step.entity));
+        let victims =
+            victims.map(|step| format!("kube {} object {} {}", cluster.id, step.entity.instance, step.entity));
         let keys = [finding_key(cluster, &finding.key)].into_iter().chain(victims);
         if let Some(known) = incidents.iter_mut().find(|known| known.id == id) {
             known.keys.extend(keys);
@@ -53,7 +55,10 @@ pub(super) fn list(all: &Findings, tracker: &FindingTracker, cluster: &ClusterRe
         let mut incident = Incident::default();
         (incident.id, incident.keys) = (id.to_owned(), keys.collect());
         incident.is_outage = diagnosis.is_some_and(Diagnosis::is_outage);
-        incident.service = diagnosis.and_then(|diagnosis| harmed_workload(diagnosis, cluster));
+        incident.service = diagnosis.and_then(harmed_workload).map(|workload| {
+            let reference = verbs::reference(&workload, cluster, is_read_only);
+            HarmedService::new(workload.name, reference)
+        });
         incident.severity = finding.severity;
         incident.summary.clone_from(&finding.summary);
         (incident.rule, incident.subject) = (finding.rule.to_owned(), finding.subject.to_string());

@@ -2,6 +2,7 @@
 //!
 //! The two are separate kit panes that draw the same tab bar, and only one is shown at a time.
 
+pub(crate) mod evidence;
 mod incidents;
 mod record;
 pub(crate) mod rows;
@@ -18,7 +19,7 @@ use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
 use crate::pane::{self, KubePane, KubeView};
-use view::ProblemsView;
+use view::{Destination, ProblemsView};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded(pane::KIND.name, pane::KIND.description, open);
@@ -138,11 +139,12 @@ impl ClusterPane {
     /// Switches to the resource pane if the Problems tab has asked for an object or another tab.
     fn follow_requests(&mut self) {
         let (tab, own_tab) = (self.problems.cx.main_tab(), self.problems.view.own_tab());
-        if let Some(object) = self.problems.view.destination.take() {
+        if let Some(Destination { object, is_restart }) = self.problems.view.destination.take() {
             match KubeView::go_to_object(&mut self.resources, &object.kind, &object.namespace, &object.name) {
                 Ok(()) => self.visited = Some(format!("{}/{}", object.namespace, object.name)),
                 Err(error) => return self.problems.cx.error(error),
             }
+            self.resources.view.request_restart(is_restart.then_some(object));
         } else if tab == own_tab {
             return;
         } else {
@@ -192,6 +194,10 @@ impl Pane for ClusterPane {
     }
 
     fn input(&mut self, event: &InputEvent) -> bool {
+        if matches!(event, InputEvent::Key(key) if key.kind != KeyKind::Release) {
+            // The user has gone on to something else.
+            self.resources.view.request_restart(None);
+        }
         if !self.shows_problems && self.leads_to_problems(event) {
             self.show_problems();
             return true;
@@ -227,7 +233,11 @@ impl Pane for ClusterPane {
             return self.resources.reveal(record);
         };
         self.show_problems();
-        if let Some(key) = self.problems.view.finding_key(field("incident").as_deref(), &rule, &subject) {
+        if let Some(key) = self
+            .problems
+            .view
+            .finding_key(field("incident").as_deref(), &rule, &subject)
+        {
             self.problems.apply_filter("")?;
             self.problems.cx.select(key);
             self.problems.refresh();
@@ -262,6 +272,11 @@ impl Pane for ClusterPane {
     fn events(&mut self) -> Vec<PaneEvent> {
         self.problems.view.poll_check();
         self.check_in_background();
+        match self.resources.view.restarts.take_message() {
+            Some(message) if self.shows_problems => message.show(&mut self.problems.cx),
+            Some(message) => message.show(&mut self.resources.cx),
+            None => {}
+        }
         let (mut events, mut hidden) = (self.resources.events(), self.problems.events());
         if self.shows_problems {
             std::mem::swap(&mut events, &mut hidden);

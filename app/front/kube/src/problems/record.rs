@@ -6,8 +6,6 @@ use qd_bus::Outlet;
 use qd_core::Severity;
 use qd_diagnosis_store::{FactWriter, KUBE_STREAM};
 use qd_kube::{FindingTracker, Findings};
-use qd_kube_client::ClusterRef;
-use qd_pane::incident::Incident;
 use qd_redact::Redactor;
 
 /// The state that one pane's checks share. They use it on their own tasks, off the session's thread.
@@ -24,8 +22,8 @@ impl CheckRecorder {
         }
     }
 
-    /// Returns the incidents that are open after the check.
-    pub(super) fn record(&self, all: &Findings, cluster: &ClusterRef) -> Vec<Incident> {
+    /// Records a check, and passes the tracker that has seen it to `read`.
+    pub(super) fn record<T>(&self, all: &Findings, read: impl FnOnce(&FindingTracker) -> T) -> T {
         let (writer, tracker) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, windows) = (self.outlet.bus().clock().now(), std::slice::from_ref(&all.window));
         let mut records = tracker.update(all, self.outlet.source(), now);
@@ -40,6 +38,6 @@ impl CheckRecorder {
             );
         }
         self.outlet.publish(records);
-        super::incidents::list(all, tracker, cluster)
+        read(tracker)
     }
 }

@@ -1,27 +1,32 @@
 //! The Problems tab. It checks the cluster often while it is drawn, and otherwise only for the session's incidents.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use qd_core::{Severity, Wake};
-use qd_diagnosis::Verdict;
-use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line};
+use qd_core::Severity;
+use qd_diagnosis::{Verdict, diagnose};
+use qd_kit::{
+    ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line,
+    verbs::{SelectedService, ServiceVerb},
+};
 use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
 use qd_kube_client::Client;
-use qd_os::text::escape_line;
 use qd_pane::{Fronts, OpenContext, SessionHooks, incident::Incident, view::no_match_text};
 use qd_ui::Role;
-use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
+    evidence::{self, labelled},
     incidents,
     record::CheckRecorder,
     rows::{self, COLUMNS, severity_role},
 };
 use crate::{
     pane::Connection,
+    task::{Spawner, Task},
+    verbs::{self, READ_ONLY},
     why::{WhyLink, why_action},
 };
 
@@ -32,8 +37,7 @@ const MIN_BACKGROUND_PAUSE: Duration = Duration::from_secs(15);
 const MAX_BACKGROUND_PAUSE: Duration = Duration::from_secs(300);
 /// The pause after a check is this many times its duration, which bounds the load on a large cluster.
 const PAUSE_FACTOR: u32 = 20;
-const LABEL_WIDTH: usize = 11;
-const MIN_WRAP_WIDTH: usize = 20;
+const NO_WORKLOAD: &str = "this row has no workload";
 const TICK: Duration = Duration::from_secs(1);
 
 type Context = qd_kit::Context<ProblemsView>;
@@ -44,51 +48,51 @@ pub(super) enum Action {
     ShowObjects,
     ReadDetails,
     Why,
+    Logs,
+    Restart,
     Copy,
     Refresh,
 }
 
-/// The findings of a check, and its open incidents.
-type CheckResult = Result<(Findings, Vec<Incident>), Error>;
-
-/// A running check, which stops when dropped.
+/// The result of a check.
 struct Check {
-    _task: TaskGuard,
-    result: oneshot::Receiver<(Option<Client>, CheckResult)>,
-    started: Instant,
+    findings: Findings,
+    open_incidents: Vec<Incident>,
+    workloads: BTreeMap<String, ObjectName>,
 }
 
-/// A task that stops when this is dropped.
-struct TaskGuard(JoinHandle<()>);
-
-impl Drop for TaskGuard {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// An object that the user wants to see in the resource pane.
+pub(super) struct Destination {
+    pub(super) object: ObjectName,
+    /// Whether that pane asks about its restart.
+    pub(super) is_restart: bool,
 }
 
 pub(super) struct ProblemsView {
-    runtime: tokio::runtime::Handle,
-    wake: Wake,
+    spawner: Spawner,
     fronts: Fronts,
     recorder: Arc<CheckRecorder>,
     /// The resource pane's tabs, which are only drawn in the tab bar, and then this one.
     tabs: Vec<Tab>,
     connection: Connection,
     client: Option<Client>,
-    check: Option<Check>,
+    check: Option<Task<(Option<Client>, Result<Check, Error>)>>,
+    check_started: Instant,
     next_check: Instant,
     /// When to check although the tab is not drawn, and the task that wakes the session then. It is `None` if the pane
     /// reports no incidents.
-    background_check: Option<(Instant, TaskGuard)>,
+    background_check: Option<(Instant, Task<()>)>,
     incidents: Arc<[Incident]>,
     /// The last result, which stays while later checks fail.
     findings: Option<Findings>,
+    /// The workload that each of them harms, by its key.
+    workloads: BTreeMap<String, ObjectName>,
+    /// The request for the tab with a workload's logs.
+    logs: Option<Task<Result<PaneEvent, Error>>>,
     error: Option<Error>,
     version: u64,
     width: u16,
-    /// The object that the user wants to see.
-    pub(super) destination: Option<ObjectName>,
+    pub(super) destination: Option<Destination>,
 }
 
 impl ProblemsView {
@@ -96,18 +100,20 @@ impl ProblemsView {
 
     pub(super) fn new(context: &OpenContext<'_>, other_tabs: &[Tab]) -> ProblemsView {
         ProblemsView {
-            runtime: context.runtime.clone(),
-            wake: context.wake.clone(),
+            spawner: Spawner::new(context),
             fronts: context.fronts,
             recorder: Arc::new(CheckRecorder::new(context.outlet)),
             tabs: [other_tabs, &[Tab::table(Self::NAME, COLUMNS).with_fixed_detail()]].concat(),
             connection: Default::default(),
             client: None,
             check: None,
+            check_started: Instant::now(),
             next_check: Instant::now(),
             background_check: None,
             incidents: Arc::default(),
             findings: None,
+            workloads: BTreeMap::new(),
+            logs: None,
             error: None,
             version: 0,
             width: u16::MAX,
@@ -146,12 +152,11 @@ impl ProblemsView {
 
     /// Makes the pane report incidents, for which it checks the cluster also while the tab is not drawn.
     pub(super) fn watch_incidents(&mut self, first_delay: Duration) {
-        let (due, wake) = (Instant::now() + first_delay, self.wake.clone());
-        let timer = self.runtime.spawn(async move {
-            tokio::time::sleep_until(due.into()).await;
-            wake();
-        });
-        self.background_check = Some((due, TaskGuard(timer)));
+        let due = Instant::now() + first_delay;
+        let timer = self
+            .spawner
+            .spawn(async move { tokio::time::sleep_until(due.into()).await });
+        self.background_check = Some((due, timer));
     }
 
     fn delay_background_check(&mut self, pause: Duration) {
@@ -181,47 +186,57 @@ impl ProblemsView {
     }
 
     pub(super) fn start_check(&mut self) {
-        let (Connection { config, cluster, scope }, known, wake) =
-            (self.connection.clone(), self.client.clone(), self.wake.clone());
-        let (sender, result) = oneshot::channel();
+        let Connection {
+            config,
+            cluster,
+            scope,
+            is_read_only,
+        } = self.connection.clone();
+        let known = self.client.clone();
         let recorder = Arc::clone(&self.recorder);
-        let task = self.runtime.spawn(async move {
+        self.check_started = Instant::now();
+        self.check = Some(self.spawner.spawn(async move {
             let client = match known {
                 Some(client) => Ok(client),
                 None => Client::connect_to(&config, cluster).await,
             };
-            let findings = match &client {
-                Ok(client) => qd_kube::fetch_findings(client, &scope).await.map(|all| {
-                    let incidents = recorder.record(&all, &client.cluster());
-                    (all, incidents)
+            let check = match &client {
+                Ok(client) => qd_kube::fetch_findings(client, &scope).await.map(|findings| {
+                    let report = diagnose(std::slice::from_ref(&findings.window));
+                    let open_incidents = recorder.record(&findings, |tracker| {
+                        incidents::list(&findings, &report, tracker, &client.cluster(), is_read_only)
+                    });
+                    Check {
+                        findings,
+                        open_incidents,
+                        workloads: incidents::harmed_workloads(&report),
+                    }
                 }),
                 Err(error) => Err(error.clone().into()),
             };
-            let _closed = sender.send((client.ok(), findings));
-            wake();
-        });
-        let started = Instant::now();
-        self.check = Some(Check { _task: TaskGuard(task), result, started });
+            (client.ok(), check)
+        }));
     }
 
     /// Collects the result of a check. It runs while the tab is hidden too, so that the check's duration is right.
     pub(super) fn poll_check(&mut self) {
-        let Some(check) = &mut self.check else { return };
-        let (client, result) = match check.result.try_recv() {
-            Ok(outcome) => outcome,
-            Err(oneshot::error::TryRecvError::Empty) => return,
-            Err(_) => (
-                None,
-                Err(Error::Unavailable("the check stopped unexpectedly".to_owned())),
-            ),
+        let Some(outcome) = Task::take_result(&mut self.check) else {
+            return;
         };
-        let pause = check.started.elapsed() * PAUSE_FACTOR;
+        let (client, result) = outcome.unwrap_or_else(|error| (None, Err(error)));
+        let pause = self.check_started.elapsed() * PAUSE_FACTOR;
         self.next_check = Instant::now() + pause.clamp(MIN_PAUSE, MAX_PAUSE);
-        (self.client, self.check, self.version) = (client, None, self.version + 1);
+        (self.client, self.version) = (client, self.version + 1);
         match result {
-            Ok((findings, mut open)) => {
-                incidents::add_ended(&mut open, &self.incidents, &findings);
-                (self.findings, self.error, self.incidents) = (Some(findings), None, open.into());
+            Ok(Check {
+                findings,
+                mut open_incidents,
+                workloads,
+            }) => {
+                incidents::add_ended(&mut open_incidents, &self.incidents, &findings);
+                (self.findings, self.error) = (Some(findings), None);
+                self.incidents = open_incidents.into();
+                self.workloads = workloads;
                 self.delay_background_check(pause.clamp(MIN_BACKGROUND_PAUSE, MAX_BACKGROUND_PAUSE));
             }
             Err(error) => {
@@ -240,34 +255,15 @@ impl ProblemsView {
             .find(|finding| finding.key == *key)
     }
 
-    /// Returns the details, with each text wrapped below itself at `columns`.
-    fn detail_lines(&self, finding: &Finding, columns: usize) -> Vec<Line> {
-        let mut lines = Vec::new();
-        let mut add = |name: &str, text: &str, role| lines.extend(labelled(name, text, role, columns));
-        add("problem", &finding.summary, severity_role(finding.severity));
-        for (name, sentences) in [("evidence -", &finding.evidence), ("effects  -", &finding.effects)] {
-            for (index, sentence) in sentences.iter().enumerate() {
-                add(if index == 0 { name } else { "         -" }, sentence, Role::Text);
-            }
-        }
-        if let Some(advice) = &finding.next_step {
-            add("advice", advice, Role::TextInfo);
-        }
-        if let Some(start) = self.findings.as_ref().and_then(|all| rows::start(finding, all.time)) {
-            add("since", &start, Role::Text);
-        }
-        lines
+    fn selected_workload(&self, cx: &Context) -> Option<&ObjectName> {
+        self.workloads.get(&self.selected(cx)?.key)
     }
-}
 
-/// Returns a text after its label, wrapped below itself at `columns`.
-fn labelled(mut name: &str, text: &str, role: Role, columns: usize) -> Vec<Line> {
-    let text = escape_line(text);
-    let lines = qd_ui::wrap(&text, columns).into_iter().map(|row| {
-        let name = format!("{:<LABEL_WIDTH$}", std::mem::take(&mut name));
-        vec![(name, Role::TextDim), (text[row].trim_end().to_owned(), role)]
-    });
-    lines.collect()
+    fn detail_lines(&self, finding: &Finding, columns: usize) -> Vec<Line> {
+        let all = self.findings.as_ref();
+        all.map(|all| evidence::lines(finding, all.time, columns))
+            .unwrap_or_default()
+    }
 }
 
 fn verdict_detail(all: &Findings, columns: usize) -> Detail {
@@ -308,6 +304,16 @@ impl View for ProblemsView {
         }
         let has_path = selected.and_then(WhyLink::from_finding).is_some();
         all.push(why_action(Action::Why, has_path, self.fronts).hint("why"));
+        if let Some(workload) = self.selected_workload(cx) {
+            let logs = ActionSpec::new("l", format!("open the logs of {workload}"), Action::Logs);
+            all.push(logs.disabled(self.fronts.missing_engine_error("logs")));
+            let restart = ActionSpec::new(
+                "R",
+                format!("restart the rollout of {workload}\u{2026}"),
+                Action::Restart,
+            );
+            all.push(restart.require(!self.connection.is_read_only, READ_ONLY));
+        }
         all.push(on_row(spec("y", "copy the problem and its evidence", Action::Copy)));
         all.push(spec("r", "refresh: reconnect and check now", Action::Refresh).hint("refresh"));
         all
@@ -315,7 +321,25 @@ impl View for ProblemsView {
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
-            Action::GoToObject => self.destination = self.selected(cx).and_then(|finding| finding.object.clone()),
+            Action::GoToObject => {
+                let object = self.selected(cx).and_then(|finding| finding.object.clone());
+                self.destination = object.map(|object| Destination {
+                    object,
+                    is_restart: false,
+                });
+            }
+            Action::Restart => {
+                let object = self.selected_workload(cx).ok_or(NO_WORKLOAD)?.clone();
+                self.destination = Some(Destination {
+                    object,
+                    is_restart: true,
+                });
+            }
+            Action::Logs => {
+                let workload = self.selected_workload(cx).ok_or(NO_WORKLOAD)?.clone();
+                let client = self.client.clone().ok_or("the cluster is not connected")?;
+                self.logs = Some(self.spawner.spawn(verbs::open_logs(client, workload)));
+            }
             Action::ShowObjects => cx.show_tab(0),
             Action::ReadDetails => cx.focus_detail(),
             Action::Why => {
@@ -341,10 +365,21 @@ impl View for ProblemsView {
 
     fn update(&mut self, cx: &mut Context) {
         self.poll_check();
+        match Task::take_result(&mut self.logs) {
+            Some(Ok(Ok(event))) => cx.emit(event),
+            Some(Ok(Err(error)) | Err(error)) => cx.error(error.to_string()),
+            None => {}
+        }
         if self.check.is_none() && Instant::now() >= self.next_check {
             self.start_check();
         }
         cx.redraw_in(TICK);
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        let cluster = self.client.as_ref()?.cluster();
+        let selection = verbs::selection(self.selected_workload(cx)?, &cluster, self.connection.is_read_only);
+        Some(selection.with_own_key(ServiceVerb::Logs, "l"))
     }
 
     fn rows(&self, tab: usize) -> Vec<Row<usize>> {
@@ -366,7 +401,7 @@ impl View for ProblemsView {
     }
 
     fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
-        let columns = usize::from(width).saturating_sub(LABEL_WIDTH).max(MIN_WRAP_WIDTH);
+        let columns = evidence::text_columns(width);
         let Some(finding) = self.selected(cx) else {
             return self
                 .findings

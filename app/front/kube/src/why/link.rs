@@ -1,7 +1,7 @@
 //! Opens the why pane on an object of the shown cluster.
 
 use qd_kit::{ActionSpec, PaneEvent};
-use qd_kube::{Finding, ObjectRef, path::Subject};
+use qd_kube::{Finding, ObjectName, ObjectRef, path::Subject};
 use qd_kube_client::ClusterRef;
 use qd_pane::{
     Fronts,
@@ -28,10 +28,13 @@ impl WhyLink {
         Self::new(object.label(), &object.namespace)
     }
 
+    pub(crate) fn from_name(object: &ObjectName) -> Option<Self> {
+        Self::new(object.to_string(), &object.namespace)
+    }
+
     /// Returns the link to the first object of a problem that has a path.
     pub(crate) fn from_finding(finding: &Finding) -> Option<Self> {
-        let mut objects = finding.object.iter().chain(&finding.pods);
-        objects.find_map(|object| Self::new(object.to_string(), &object.namespace))
+        finding.object.iter().chain(&finding.pods).find_map(Self::from_name)
     }
 
     /// Returns the event that opens the pane. The investigation starts at once, and refuses any other cluster.
