@@ -125,3 +125,52 @@ fn guessed_filters_get_a_warning() {
         assert_eq!(message.is_empty(), wanted.is_empty(), "{filter}: {message}");
     }
 }
+
+#[test]
+fn empty_and_shortened_results_are_explained_on_standard_error() {
+    let house = incident();
+    let stderr = |args: &[&str]| {
+        let output = house.run(&[&["logs"], args].concat());
+        assert!(output.status.success(), "{args:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    for command in [
+        &["query"][..],
+        &["query", "--count"],
+        &["stats"],
+        &["patterns"],
+        &["fields"],
+    ] {
+        let text = stderr(&[command, &["access.log", "-f", "status >= 500 path:/search"]].concat());
+        assert!(
+            text.contains("`status >= 500` matches 60; 600 have"),
+            "{command:?}: {text}"
+        );
+        assert!(text.contains("`path:/search` matches 6;"), "{command:?}: {text}");
+    }
+    let text = stderr(&["query", "access.log", "-f", "status in (500, 502)", "-n", "5"]);
+    assert!(text.contains("5 of 60 entries"), "{text}");
+    assert_eq!(stderr(&["query", "access.log", "-f", "status:500,502", "-n", "60"]), "");
+}
+
+#[test]
+fn silent_minutes_are_listed() {
+    let house = incident();
+    let args = [
+        "logs",
+        "stats",
+        "access.log",
+        "-f",
+        "request_id in (r0, r180)",
+        "--bucket",
+        "1m",
+    ];
+    assert!(house.ok(&args).contains("10:02"));
+    let counts = |flags: &[&str]| {
+        let rows = house.ok(&[&args[..], flags].concat());
+        let count = |row: &str| serde_json::from_str::<serde_json::Value>(row).unwrap()["count"].as_u64();
+        Vec::from_iter(rows.lines().filter_map(count))
+    };
+    assert_eq!(counts(&["--json"]), [1, 1]);
+    assert_eq!(counts(&["--json", "--empty-buckets"]), [1, 0, 0, 1]);
+}

@@ -10,7 +10,7 @@ use std::{
 
 use qd_core::{
     Fields, Filter, TimeContext,
-    filter::{Expr, FieldType, TermKind, Test},
+    filter::{Expr, FieldType, Query, TermKind, Test},
 };
 use qd_logs_view::{Entry, FilterProblem, Predicate, SharedPredicate, from_filter, schema};
 
@@ -182,6 +182,10 @@ impl Predicate for AuditedFilter {
 
     fn problem(&self) -> Option<FilterProblem> {
         self.predicate.problem()
+    }
+
+    fn query(&self) -> Option<&Query> {
+        self.predicate.query()
     }
 
     fn reads_time_or_level(&self) -> bool {

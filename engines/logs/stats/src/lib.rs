@@ -21,7 +21,7 @@ pub use compare::{Comparison, Finding, Verdict};
 pub use distribution::{Distribution, Estimate};
 pub use exact_term::exact_filter_term;
 pub use overview::{FieldSummary, Overview, ValueKind};
-pub use report::{Metrics, Percentiles, Report, ReportRow, SortBy};
+pub use report::{Metrics, Percentiles, Report, ReportRow, SortBy, empty_buckets};
 pub use stats::{PATTERN, QueryError, Stats, StatsQuery};
 pub use summary::Dimension;
 pub use table::ReportTable;

@@ -119,6 +119,29 @@ pub struct Report {
 }
 
 impl Report {
+    /// The number of rows that [`Report::add_empty_buckets`] adds at most.
+    pub const MAX_EMPTY_BUCKETS: u64 = 10_000;
+
+    /// Adds a row for each time bucket without entries between the first and the last. Call it before [`Report::sort`].
+    /// Returns false, and adds none, if there are too many, or if unlisted groups may have entries in them.
+    pub fn add_empty_buckets(&mut self, query: &StatsQuery) -> bool {
+        let Some(width) = query.bucket.and_then(|width| i64::try_from(width.as_nanos()).ok()) else {
+            return true;
+        };
+        let starts = self.rows.iter().filter_map(|row| row.time);
+        let Some(empty) = empty_buckets(starts, width).filter(|empty| empty.is_empty() || self.unlisted == 0) else {
+            return false;
+        };
+        let metrics = metrics(&Summary::default(), None, query.bucket.map(|width| width.as_secs_f64()));
+        self.rows.extend(empty.into_iter().map(|start| ReportRow {
+            time: Some(start),
+            keys: vec![String::new(); query.by.len()],
+            metrics,
+        }));
+        self.rows.sort_by_key(|row| row.time);
+        true
+    }
+
     /// Orders the rows by a column, greatest first.
     pub fn sort(&mut self, by: SortBy) {
         let key = |row: &ReportRow| match (by, row.metrics.values) {
@@ -133,6 +156,20 @@ impl Report {
         };
         self.rows.sort_by(|a, b| key(b).total_cmp(&key(a)));
     }
+}
+
+/// Returns the starts of the buckets of `width` nanoseconds that ascending `starts` skip, unless there are more than
+/// [`Report::MAX_EMPTY_BUCKETS`].
+pub fn empty_buckets(starts: impl Iterator<Item = Timestamp>, width: i64) -> Option<Vec<Timestamp>> {
+    let starts = Vec::from_iter(starts);
+    let between = |pair: &[Timestamp]| {
+        let (first, last) = (pair[0].0, pair[1].0);
+        let next = move |start: &i64| start.checked_add(width.max(1));
+        std::iter::successors(next(&first), next).take_while(move |start| *start < last)
+    };
+    let limit = Report::MAX_EMPTY_BUCKETS as usize;
+    let empty = Vec::from_iter(starts.windows(2).flat_map(between).map(Timestamp).take(limit + 1));
+    (empty.len() <= limit).then_some(empty)
 }
 
 fn metrics(summary: &Summary, dimension: Option<Dimension>, seconds: Option<f64>) -> Metrics {

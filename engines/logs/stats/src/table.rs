@@ -134,7 +134,7 @@ impl<'a> ReportTable<'a> {
             .bucket
             .map(|_| row.time.map_or_else(|| "(none)".to_owned(), |time| self.time(time)));
         let keys = row.keys.iter().map(|key| {
-            if key.is_empty() {
+            if key.is_empty() && row.metrics.count > 0 {
                 "(none)".to_owned()
             } else {
                 key.clone()

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use qd_core::filter::{Expr, TermKind};
+use qd_core::filter::{Expr, Query, TermKind};
 use qd_core::{Filter, Schema, Severity, TimeContext};
 use qd_logs_entry::internal::{INFO, LEVELS, Level, NONE, UNKNOWN, is_time_or_level, level_number};
 use qd_logs_entry::{Entry, Error, Result};
@@ -92,6 +92,10 @@ impl Predicate for Language {
 
     fn problem(&self) -> Option<FilterProblem> {
         self.filter.problem()
+    }
+
+    fn query(&self) -> Option<&Query> {
+        Some(self.filter.query())
     }
 
     fn reads_time_or_level(&self) -> bool {
@@ -209,6 +213,13 @@ impl Matcher {
         }
     }
 
+    pub(crate) fn query(&self) -> Option<&Query> {
+        match &self.condition {
+            Condition::Level(_) => None,
+            Condition::Predicate(predicate, _) => predicate.query(),
+        }
+    }
+
     pub(crate) fn predicate(id: u32, text: String, predicate: SharedPredicate, window: (i64, i64)) -> Matcher {
         Matcher::new(id, text, Condition::Predicate(predicate, window))
     }
@@ -255,7 +266,7 @@ impl Matcher {
         }
     }
 
-    fn matches(&self, entry: &Entry<'_>) -> bool {
+    pub(crate) fn matches(&self, entry: &Entry<'_>) -> bool {
         match &self.condition {
             Condition::Level(least) => effective(level_number(entry)) >= *least,
             Condition::Predicate(predicate, _) => predicate.matches(entry),

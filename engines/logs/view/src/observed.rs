@@ -40,6 +40,10 @@ impl ObservedFilter {
         Self { filter, fields }
     }
 
+    pub(crate) fn query(&self) -> &qd_core::filter::Query {
+        self.filter.query()
+    }
+
     /// Returns whether an item matches.
     pub fn matches<F: Fields + ?Sized>(&self, item: &F) -> bool {
         self.filter.matches_observed(item, &mut |comparison| match self

@@ -163,6 +163,11 @@ pub trait Predicate: Send + Sync {
         true
     }
 
+    /// Returns its terms, if it is written in the shared filter language.
+    fn query(&self) -> Option<&qd_core::filter::Query> {
+        None
+    }
+
     /// Whether to evaluate single lines rather than whole entries.
     fn by_line(&self) -> bool {
         false

@@ -200,6 +200,13 @@ impl View {
         Ok(())
     }
 
+    /// Returns whether all input has arrived, and is short enough that reading it again takes no noticeable time.
+    pub fn is_small(&self) -> bool {
+        let indexes = Vec::from_iter(self.shared().sources().iter().map(|source| source.index().clone()));
+        let is_complete = indexes.iter().all(|index| !index.is_unpacking);
+        is_complete && indexes.iter().map(|index| index.len).sum::<u64>() <= SMALL_INPUT_BYTES
+    }
+
     /// Indexes the tail of each source, and returns whether the selected entries are all in those.
     fn index_tails(&self, selection: Selection) -> Result<bool> {
         let shared = self.shared();

@@ -45,6 +45,9 @@ pub(super) fn run(
     } else {
         output::print(&text(&comparison));
     }
+    if comparison.selected == 0 {
+        input.explain_empty();
+    }
     input.finish(false, None, comparison.is_partial.then(|| TOO_MANY_FIELDS.to_owned()))
 }
 

@@ -2,14 +2,14 @@
 
 use std::collections::HashSet;
 
-use qd_command::{Cli, Failure};
-use qd_logs_view::{Error, ExportFormat, Selection, View};
+use qd_command::{Cli, Failure, output::print_stderr};
+use qd_logs_view::{Aggregate, Error, ExportFormat, Selection, View};
 use qd_pane::service_logs::LogExtent;
 
 use super::{
     args::{OutputFormat, QueryArgs},
     follow,
-    input::Input,
+    input::{Input, report_limit},
     printer::EntryPrinter,
     progress::with_progress,
     readable::ReadablePrinter,
@@ -68,21 +68,36 @@ pub(super) fn run(cli: &Cli, args: &QueryArgs, limit: Option<usize>) -> Result<(
     }
     let _signals = args.follow.then(|| follow::SignalGuard::new(&view)).transpose()?;
     let printed = if args.follow || args.tail.is_none() && view.is_open_pipe() {
-        follow::run(&mut input, selection, &mut printer)
+        follow::run(&mut input, selection, &mut printer).map(|()| printer.matches())
     } else if args.prints_raw_lines() && selection == Selection::default() {
         // Lines need not be joined into entries for this.
         let job = view.export(super::export::stdout(args.output), ExportFormat::Raw);
-        job.and_then(|job| job.wait()).map(drop)
+        job.and_then(|job| job.wait())
     } else {
         view.select(selection, &mut |entry| printer.print(entry))
+            .map(|()| printer.matches())
     };
-    match printed.and(printer.flush()) {
+    let flushed = printer.flush();
+    match printed.and_then(|count| flushed.map(|()| count)) {
         Err(Error::Write { error, .. }) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
-        other => other.map_err(Failure::failed)?,
+        Err(error) => return Err(Failure::failed(error)),
+        Ok(_) if args.follow || args.tail == Some(0) || limit == Some(0) => {}
+        Ok(0) => input.explain_empty(),
+        Ok(count) if limit.is_some_and(|limit| limit as u64 == count) => report_further_matches(&view, count),
+        Ok(_) => {}
     }
     input.report(printer.field_warnings(&view));
     let failure = follow::failures(&view).pop();
     input.finish(false, None, omission.or(failure))
+}
+
+/// Reports the matches that a limit has left out. Those of a long input are not counted, which would undo its purpose.
+fn report_further_matches(view: &View, shown: u64) {
+    let count = || view.aggregate(&Aggregate::default(), &|| false).ok()?.rows.pop()?.pop();
+    match view.is_small().then(count).flatten() {
+        Some(qd_core::Value::Uint(total)) => report_limit(Some(shown as usize), total as usize, "entries"),
+        _ => print_stderr(&format!("stopped at the limit of {shown}; further entries may match")),
+    }
 }
 
 /// Returns the names of the selected entries' fields in the order of their appearance, up to one beyond the limit.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{
     args::{InputArgs, ReadingArgs},
-    input::Input,
+    input::{Input, report_limit},
     progress::with_progress,
 };
 use crate::field_text::{self, TOO_MANY_FIELDS, marked, percent};
@@ -59,6 +59,10 @@ pub(super) fn print(input: &Input<'_>, is_json: bool, limit: Option<usize>) -> R
         let rows = Vec::from_iter(fields.map(|field| cells(field, total)));
         let table = output::table(&["FIELD", "TYPE", "SHARE", "DISTINCT", "VALUES"], &rows, 2..4);
         output::print(&format!("{table}\n{}.{note}\n", field_text::entries(total)));
+    }
+    report_limit(limit, overview.fields.len(), "fields");
+    if total == 0 {
+        input.explain_empty();
     }
     Ok(overview.is_partial.then(|| TOO_MANY_FIELDS.to_owned()))
 }

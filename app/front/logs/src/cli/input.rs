@@ -12,7 +12,7 @@ use qd_command::{Cli, Failure, ResultExt, output::print_stderr};
 use qd_core::Severity;
 use qd_kit::now;
 use qd_logs_condition::AuditedFilter;
-use qd_logs_view::{FilterKind, Pattern, SharedPredicate, View};
+use qd_logs_view::{FilterKind, Job, Pattern, SharedPredicate, View};
 use qd_os::text::escape_line;
 use qd_pane::service_logs::{LogExtent, LogReader};
 
@@ -21,6 +21,18 @@ use crate::services::JOURNAL;
 
 /// The exit status when a part of the input or of the result was left out.
 pub(super) const EXIT_INCOMPLETE: u8 = 3;
+
+/// Reports that a limit has left out some of `total` results. `noun` is their plural.
+pub(super) fn report_limit(limit: Option<usize>, total: usize, noun: &str) {
+    if let Some(limit) = limit.filter(|limit| *limit < total) {
+        print_stderr(&format!("{limit} of {total} {noun} are shown, because of the limit"));
+    }
+}
+
+/// Returns the message for a table of time buckets that lacks the empty ones.
+pub(super) fn gaps_notice() -> String {
+    "buckets without entries are not listed, because there are too many buckets: use a longer --bucket".to_owned()
+}
 
 /// Returns the `logs` option of the configuration, and warns if it may be invalid.
 fn log_config(cli: &Cli) -> qd_config::LogConfig {
@@ -179,6 +191,17 @@ impl<'a> Input<'a> {
     pub(super) fn report(&mut self, messages: impl IntoIterator<Item = String>) {
         for text in messages.into_iter().filter(|text| self.reported.insert(text.clone())) {
             print_stderr(&text);
+        }
+    }
+
+    /// Prints what each term matches alone. Call it if the result is empty.
+    pub(super) fn explain_empty(&self) {
+        // A mistake explains more, and `finish` reports it, as it does an unreadable input.
+        if self.filter_mistake().is_none()
+            && let Ok(counts) = self.view.count_terms(&now()).and_then(Job::wait)
+            && (counts.entries == 0 || !counts.terms.is_empty())
+        {
+            counts.describe(&now()).iter().for_each(|line| print_stderr(line));
         }
     }
 

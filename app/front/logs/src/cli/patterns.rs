@@ -7,7 +7,11 @@ use qd_logs_patterns::{Change, MAX_PATTERNS, PatternCounter, PatternSummary};
 use qd_logs_view::plain;
 use serde_json::json;
 
-use super::{args::PatternsArgs, input::Input, progress::with_progress};
+use super::{
+    args::PatternsArgs,
+    input::{Input, report_limit},
+    progress::with_progress,
+};
 
 pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
     let (now, limit) = (now(), args.input.result_limit(args.limit)?);
@@ -25,6 +29,7 @@ pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
         .patterns
         .iter()
         .filter(|pattern| !args.changed || pattern.change.is_some());
+    let total = shown.clone().count();
     let shown = shown.take(limit.unwrap_or(usize::MAX));
     if args.json {
         shown.for_each(|pattern| output::print_json(&to_json(pattern, report.since)));
@@ -35,6 +40,12 @@ pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
         if let Some(since) = report.since {
             output::print(&format!("\nChanges are since {:.19}.\n", since.date_time(&now.zone)));
         }
+    }
+    report_limit(limit, total, "patterns");
+    if report.patterns.is_empty() {
+        input.explain_empty();
+    } else if total == 0 {
+        output::print_stderr(&format!("none of the {} patterns has changed", report.patterns.len()));
     }
     let omission = (report.ungrouped > 0).then(|| {
         format!(

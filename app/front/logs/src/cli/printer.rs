@@ -28,6 +28,7 @@ pub(super) struct EntryPrinter {
     readable: Option<ReadablePrinter>,
     format: OutputFormat,
     buffer: Vec<u8>,
+    matches: u64,
     out: Box<dyn Write + Send>,
 }
 
@@ -51,6 +52,7 @@ impl EntryPrinter {
             buffer: encoder.header(),
             encoder,
             readable: None,
+            matches: 0,
             format: args.output,
             out: super::export::stdout(args.output),
         }
@@ -62,6 +64,8 @@ impl EntryPrinter {
     }
 
     pub(super) fn print(&mut self, entry: SelectedEntry<'_>) -> Result<(), Error> {
+        let is_new_match = !entry.is_context && entry.visited_rows == 0 && !entry.rows.first().continues;
+        self.matches += u64::from(is_new_match);
         if entry.follows_gap && self.format == OutputFormat::Text {
             self.buffer.extend_from_slice(b"--\n");
         }
@@ -95,6 +99,11 @@ impl EntryPrinter {
             .missing_fields()
             .map(|name| view.describe_missing_field(name))
             .collect()
+    }
+
+    /// Returns the number of matching entries that were printed.
+    pub(super) fn matches(&self) -> u64 {
+        self.matches
     }
 
     /// Returns whether the fields of any entry were printed.

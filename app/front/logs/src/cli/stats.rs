@@ -10,7 +10,7 @@ use qd_logs_view::plain;
 
 use super::{
     args::{InputArgs, OutputFormat, ReadingArgs},
-    input::Input,
+    input::{Input, gaps_notice, report_limit},
     progress::with_progress,
 };
 
@@ -32,6 +32,9 @@ pub(crate) struct StatsArgs {
     /// Group by time buckets of this length, such as 1m
     #[arg(long, value_name = "DURATION", value_parser = StatsQuery::parse_bucket)]
     bucket: Option<Duration>,
+    /// List time buckets without entries in JSON and CSV too, as the table does
+    #[arg(long)]
+    empty_buckets: bool,
     /// Order by count, errors, p50, p95, p99, max or sum, greatest first (default: time, then count)
     #[arg(long, value_name = "COLUMN")]
     sort: Option<SortBy>,
@@ -67,6 +70,9 @@ pub(crate) fn run(cli: &Cli, args: &StatsArgs) -> Result<(), Failure> {
         let _ = input.finish(false, None, None);
         return Err(Failure::usage(message));
     }
+    if (args.empty_buckets || args.output == OutputFormat::Text) && !report.add_empty_buckets(&query) {
+        output::print_stderr(&gaps_notice());
+    }
     args.sort.into_iter().for_each(|column| report.sort(column));
     let is_shortened = args.limit.is_none() && args.output == OutputFormat::Text && query.bucket.is_none();
     let limit = limit.or(is_shortened.then_some(DEFAULT_ROWS)).unwrap_or(usize::MAX);
@@ -88,6 +94,11 @@ pub(crate) fn run(cli: &Cli, args: &StatsArgs) -> Result<(), Failure> {
         ),
     };
     output::is_still_open(super::export::stdout(args.output).write_all(text.as_bytes()))?;
+    if report.total.count == 0 {
+        input.explain_empty();
+    } else if args.output != OutputFormat::Text {
+        report_limit(Some(limit), report.rows.len(), "groups");
+    }
     input.finish(query.bucket.is_some(), table.warning(), table.omission())
 }
 

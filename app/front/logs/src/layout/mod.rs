@@ -17,7 +17,6 @@ mod wrap;
 pub(crate) use content::Content;
 pub(crate) use gutter::{DateStyle, Gutter, TimeColumn, source_labels};
 pub(crate) use highlight::filter_patterns;
-pub(crate) use relative::duration_text;
 pub(crate) use text::{Printable, Run, Text, Tone};
 pub(crate) use wrap::{from_column, wrap};
 

@@ -1,6 +1,6 @@
 //! Formats distances in time.
 
-pub(crate) fn duration_text(nanos: u64) -> String {
+fn duration_text(nanos: u64) -> String {
     let s = nanos as f64 / 1e9;
     if s < 1.0 {
         format!("{:.3}ms", s * 1e3)

@@ -169,7 +169,7 @@ impl LogView {
             self.draw_header(canvas, row_at(area, chart_height.into()), gutter_width);
         }
         if screen.rows.is_empty() {
-            canvas.paragraph(lines, &self.empty_message(&screen), Role::TextDim);
+            canvas.paragraph(lines, &self.empty_message(&screen, cx), Role::TextDim);
             return;
         }
         if let Some(groups) = groups {
@@ -211,7 +211,7 @@ impl LogView {
         }
     }
 
-    fn empty_message(&self, screen: &Screen) -> String {
+    fn empty_message(&mut self, screen: &Screen, cx: &mut Context) -> String {
         let snapshot = self.snapshot();
         let lines = grouped(snapshot.lines);
         let exits = Vec::from_iter(snapshot.sources.iter().filter_map(exit_message));
@@ -245,7 +245,12 @@ impl LogView {
             _ => {
                 let problems = self.logs.filter_problems();
                 let problems = String::from_iter(problems.iter().map(|it| format!("\n{}", plain(&it.message))));
-                format!("0 of {lines} lines pass the filters. Esc clears the last one, F lists them.{problems}")
+                let terms = if problems.is_empty() && snapshot.preview.is_none() {
+                    self.explain_no_match(cx)
+                } else {
+                    String::new()
+                };
+                format!("0 of {lines} lines pass the filters. Esc clears the last one, F lists them.{problems}{terms}")
             }
         }
     }

@@ -2,15 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use qd_core::{Severity, Timestamp};
+use qd_core::{HumanDuration, Severity, Timestamp};
 use qd_frame::{ColorDepth, Style};
 use qd_kit::{Canvas, format::plural, indent, now, row_at};
-use qd_logs_view::{Histogram, Job};
+use qd_logs_view::{Histogram, Job, Snapshot};
 use qd_tty::Rect;
 use qd_ui::{Glyphs, ResolvedTheme, Role};
 
-use super::{Context, Fallible, LogView};
-use crate::layout::duration_text;
+use super::{Context, Fallible, LogView, bar_width::round_range};
 
 /// The shortest time between two updates while logs grow.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,6 +37,8 @@ pub(super) struct HistogramState {
     range: Option<(i64, i64)>,
     /// The selected bar. It starts at that of the selected line.
     selected: Option<usize>,
+    /// The time whose bar is selected after a zoom.
+    zoomed_at: Option<Timestamp>,
     counts: Option<Histogram>,
     updated: Option<(CacheKey, Instant)>,
     exact: Option<Job<Option<Histogram>>>,
@@ -104,6 +105,13 @@ fn zoomed(within: (i64, i64), whole: (i64, i64), middle: i64, inwards: bool) -> 
     Some((from, from.saturating_add(length)))
 }
 
+/// Returns the times of the earliest and the latest indexed entry, in nanoseconds.
+fn whole_range(snapshot: &Snapshot) -> Option<(i64, i64)> {
+    let spans = snapshot.sources.iter().filter_map(|source| source.span);
+    let spans = spans.map(|(from, to)| (from.0, to.0));
+    spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+}
+
 impl LogView {
     pub(super) fn is_histogram_focused(&self) -> bool {
         self.histogram.as_ref().is_some_and(|state| state.is_focused)
@@ -134,18 +142,13 @@ impl LogView {
                 self.focus_histogram(true);
             }
             (HistogramAction::ZoomIn | HistogramAction::ZoomOut, Some(counts)) => {
-                let spans = snapshot.sources.iter().filter_map(|source| source.span);
-                let spans = spans.map(|(from, to)| (from.0, to.0));
-                let Some(whole) = spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else {
+                let Some(whole) = whole_range(&snapshot) else {
                     return Ok(());
                 };
                 let middle = counts.start_of(selected).0.saturating_add(counts.width as i64 / 2);
                 let is_inwards = action == HistogramAction::ZoomIn;
                 state.range = zoomed(state.range.unwrap_or(whole), whole, middle, is_inwards);
-                // The selection stays at its time.
-                let (from, to) = state.range.unwrap_or(whole);
-                let fraction = middle.saturating_sub(from) as f64 / to.saturating_sub(from).max(1) as f64;
-                state.selected = Some((fraction.clamp(0.0, 1.0) * counts.buckets.len() as f64) as usize);
+                (state.selected, state.zoomed_at) = (None, Some(Timestamp(middle.clamp(whole.0, whole.1))));
                 state.invalidate();
             }
         }
@@ -176,7 +179,8 @@ impl LogView {
             }
             _ => {}
         }
-        let range = state.range.map(|(from, to)| (Timestamp(from), Timestamp(to)));
+        let range = state.range.or_else(|| whole_range(&snapshot));
+        let range = range.map(|range| round_range(range, width, &now()));
         state.counts = self.logs.histogram(range, width.into())?;
         // Block summaries are only exact without zoom and filters. Otherwise a job counts the lines.
         let is_estimate =
@@ -187,7 +191,7 @@ impl LogView {
         state.updated = Some((key, Instant::now()));
         let selected = state
             .selected
-            .or_else(|| bucket_of(state.counts.as_ref()?, cursor_time?));
+            .or_else(|| bucket_of(state.counts.as_ref()?, state.zoomed_at.take().or(cursor_time)?));
         state.selected = Some(selected.unwrap_or(0).min(usize::from(width).saturating_sub(1)));
         Ok(())
     }
@@ -215,15 +219,15 @@ impl LogView {
             ]
         };
         let selected = state.selected.unwrap_or(0);
-        let [errors, warnings_and_errors, lines] = stacked(selected);
+        let [errors, warnings_and_errors, entries] = stacked(selected);
         let title = format!(
             "{} {}{}, {}, {} \u{b7} {} per bar",
             counts.start_of(selected).date_time(&now().zone),
             if counts.exact { "" } else { "about " },
-            plural(lines, "line"),
+            crate::field_text::entries(entries),
             plural(errors, "error"),
             plural(warnings_and_errors - errors, "warning"),
-            duration_text(counts.width),
+            HumanDuration(Duration::from_nanos(counts.width)),
         );
         canvas.header(area, (&[], 0), &title, state.is_focused.into());
         let totals = (0..counts.buckets.len()).map(|bucket| counts.total(bucket));

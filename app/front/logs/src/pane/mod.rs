@@ -4,11 +4,13 @@
 //! Log text reaches the screen only through `sanitize` or `plain`.
 
 mod actions;
+mod bar_width;
 mod containers;
 mod culprit;
 mod draw;
 mod entries;
 mod excerpt;
+mod explanation;
 mod extract;
 mod fields;
 mod folded;
@@ -142,6 +144,7 @@ struct LogView {
     patterns: patterns::PatternsState,
     fields: fields::FieldsState,
     histogram: Option<histogram::HistogramState>,
+    explanation: Option<explanation::Explanation>,
     ticks: scrollbar::Ticks,
     /// Counts the changes of the view state and the marks.
     revision: u64,
@@ -232,6 +235,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         patterns: Default::default(),
         fields: Default::default(),
         histogram: None,
+        explanation: None,
         ticks: Default::default(),
         revision: 0,
         body_size: context.size,
