@@ -70,7 +70,7 @@ def main() -> None:
             terminal.wait(rf"✗ shop: cannot load /etc/shop/shop\.json.*\n│   "
                       rf"└ nothing listens on 127\.0\.0\.1:{back}.*\n│     └ nginx answers 502")
             terminal.wait(r"shop +crash loop +- +- ")
-            terminal.wait(rf"nginx +affected +\d+\+ +100% .* {front}")
+            terminal.wait(rf"nginx +affected +[≥<>]?[\d.]+ +100% .* {front}")
             terminal.wait(r"Related change.* /etc/shop/")
             terminal.keys("l")
             terminal.wait("Esc back")
