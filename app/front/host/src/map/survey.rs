@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
-use qd_host_model::{Sample, SampleDetails};
+use qd_host_model::{Sample, details::SampleDetails};
 use qd_inspect::ProcessDir;
 use qd_services::{ContainerNames, Service, ServiceFinder, select, settings::Settings};
 use rustix::fs::Access;
