@@ -9,7 +9,7 @@ use std::{
 use qd_core::Timestamp;
 use qd_probe_protocols::Protocol;
 
-use crate::{Metrics, Request, ShapeStats, tally::Tally};
+use crate::{Metrics, Request, RouteStats, ShapeStats, routes::RouteLedger, tally::Tally};
 
 const HISTORY_SECONDS: i64 = 180;
 /// A failure is sustained if each third of this time shows it.
@@ -81,6 +81,7 @@ pub(crate) struct Ledger {
     seconds: BTreeMap<Second, Bucket>,
     /// By the minute's first second.
     minutes: BTreeMap<Second, HashMap<ShapeKey, Tally>>,
+    routes: RouteLedger,
     /// Successes, failures and outgoing calls, so that none displaces the others.
     recent: [VecDeque<Request>; 3],
 }
@@ -89,6 +90,7 @@ impl Ledger {
     pub(crate) fn add(&mut self, second: Second, request: Request, weight: f64) {
         if !request.is_outgoing {
             self.seconds.entry(second).or_default().tally.add(&request, weight);
+            self.routes.add(second, &request, weight);
         }
         let shapes = self.minutes.entry(second - second.rem_euclid(60)).or_default();
         let server = request.is_outgoing.then(|| request.server.clone().unwrap_or_default());
@@ -135,6 +137,7 @@ impl Ledger {
         let range = range.start - range.start.rem_euclid(60)..range.end;
         self.seconds.retain(|second, _| range.contains(second));
         self.minutes.retain(|second, _| range.contains(second));
+        self.routes.retain(range.end);
     }
 
     fn buckets(&self, range: Range<Second>) -> impl Iterator<Item = &Bucket> {
@@ -175,6 +178,11 @@ impl Ledger {
 
     pub(crate) fn metrics(&self, range: Range<Second>) -> Option<Metrics> {
         Some(self.tally(range.clone()).metrics(self.observed(range)?))
+    }
+
+    pub(crate) fn routes(&self, window: &Range<Second>) -> Vec<RouteStats> {
+        let observed = self.observed(window.clone());
+        observed.map_or_else(Vec::new, |seconds| self.routes.list(window, seconds))
     }
 
     pub(crate) fn history(&self, end: Second, count: fn(&Tally) -> f64) -> Vec<Option<f32>> {

@@ -297,6 +297,9 @@ impl TrackedService {
                 .or_else(earlier);
             let has_logged_errors =
                 self.uses_logs && (self.logged.iter()).any(|(logs, _)| logs.has_errors_since(window.start));
+            if self.listing.is_some() && tick.since.is_none() {
+                status.routes = ledger.routes(&window);
+            }
             status.metrics = ledger.metrics(window);
             self.outage = ledger.outage(covered.end, running);
             if self.outage.is_some() {

@@ -8,7 +8,7 @@ use qd_probe_protocols::Protocol;
 use qd_services::{Service, Services};
 use serde::{Deserialize, Serialize};
 
-use crate::{Request, ledger::FAILURE_SECONDS, request::LOGGED_ERROR};
+use crate::{Request, RouteStats, ledger::FAILURE_SECONDS, request::LOGGED_ERROR};
 
 /// The metrics of a set of requests.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -102,6 +102,15 @@ pub struct ServiceInfo {
 }
 
 impl ServiceInfo {
+    /// Returns whether a service of a diagnosis is this one. The diagnosis knows one with a hidden socket only by its port.
+    #[must_use]
+    pub fn is_same(&self, service: &Service) -> bool {
+        let shares_address = || (service.tcp_addresses().iter()).any(|address| self.addresses.contains(address));
+        self.entity.as_ref() == Some(&service.entity)
+            || self.pid.is_some_and(|pid| service.has_pid(pid))
+            || shares_address()
+    }
+
     /// Returns the service that this one reaches at `server`, which is an IP address with a port or `unix:PATH`.
     pub fn upstream<'a>(&self, server: &str, mut services: impl Iterator<Item = &'a Self>) -> Option<&'a Self> {
         // A loopback address or a path means something else in a container.
@@ -161,6 +170,9 @@ pub struct ServiceStatus {
     pub pending: Vec<Request>,
     /// Its requests and calls by shape, while it is watched. Those with the most errors and time come first.
     pub shapes: Vec<ShapeStats>,
+    /// Its latest requests by shape and status, while it is watched. Those that fail now come first.
+    #[serde(default)]
+    pub routes: Vec<RouteStats>,
     /// The number of requests of this watch that were counted but not emitted.
     pub unlisted: u64,
 }
@@ -231,16 +243,7 @@ impl Status {
     /// Marks the services that fail in a diagnosis of the machine, or whose requests keep failing.
     pub fn add_problems(&mut self, diagnosed: Option<&Services>) {
         for status in &mut self.services {
-            let info = &status.info;
-            // The diagnosis knows a service with a hidden socket only by its port.
-            let is_same = |service: &&Service| {
-                info.entity.as_ref() == Some(&service.entity)
-                    || info.pid.is_some_and(|pid| service.has_pid(pid))
-                    || service
-                        .tcp_addresses()
-                        .iter()
-                        .any(|address| info.addresses.contains(address))
-            };
+            let is_same = |service: &&Service| status.info.is_same(service);
             let has_problem = diagnosed.map(|services| services.iter().filter(is_same).any(Service::is_failing));
             status.is_failing = status.failure.as_ref().map(|_| true).or(has_problem);
         }

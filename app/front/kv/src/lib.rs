@@ -4,6 +4,7 @@ mod cli;
 mod client;
 mod engine;
 mod kubernetes;
+mod local;
 mod local_etcd;
 mod pane;
 mod recording;

@@ -36,6 +36,21 @@ pub(crate) fn label(verdict: &Verdict) -> &'static str {
     }
 }
 
+/// Returns the label with a mark, for a pane that may be folded to its frame.
+pub(crate) fn marked_label(verdict: &Verdict) -> String {
+    let has_warning = verdict
+        .problems
+        .iter()
+        .any(|problem| problem.severity >= Severity::Warn);
+    let mark = match verdict.can_write {
+        CanWrite::Yes if has_warning => '!',
+        CanWrite::Yes => '\u{2713}',
+        CanWrite::Partly | CanWrite::No => '\u{2717}',
+        _ => '?',
+    };
+    format!("{mark} {}", label(verdict))
+}
+
 fn from_problem(problem: &Problem) -> Paragraph<'_> {
     let (mark, role) = match problem.severity {
         _ if problem.can_write == CanWrite::Unknown => ('?', Role::TextWarn),
@@ -167,6 +182,23 @@ pub(crate) fn draw_dashboard(
         }
     }
     TableAreas::new(table, Rect::default())
+}
+
+/// Draws the verdict and then the overview, without a table. It serves `View::draw_around_table` in a compact pane.
+pub(crate) fn draw_compact(
+    canvas: &mut Canvas<'_>,
+    area: Rect,
+    (program, verdict): (&str, &Verdict),
+    overview: &dyn Fn(Size) -> Vec<Line>,
+) -> TableAreas {
+    let width = area.w.saturating_sub(2);
+    let mut lines = head_lines(program, verdict, Size::new(width, area.h / 2));
+    let used = u16::try_from(lines.len()).unwrap_or(u16::MAX);
+    lines.extend(overview(Size::new(width, area.h.saturating_sub(used))));
+    for (index, line) in lines.iter().enumerate().take(area.h.into()) {
+        canvas.line(indent(row_at(area, index), 1), line);
+    }
+    TableAreas::new(Rect::default(), Rect::default())
 }
 
 /// Returns the verdict for the command line, with a final newline.

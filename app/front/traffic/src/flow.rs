@@ -61,6 +61,7 @@ pub(crate) fn redact_status(status: &mut Status) {
             .shapes
             .iter_mut()
             .map(|it| &mut it.shape)
+            .chain(service.routes.iter_mut().map(|route| &mut route.shape))
             .chain(pending)
             .for_each(redact_shape);
     }

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use qd_command::{Commands, EarlyCommand};
 use qd_pane::{Front, choice::test_root};
 use qd_root::Worker;
-use qd_services::Service;
+use qd_services::{NameMatch, Service};
 use qd_traffic::{MonitorConfig, ServiceInfo, ServiceStatus};
 
 /// The front, for the list in the binary.
@@ -42,22 +42,37 @@ fn monitor_config(source: &str) -> MonitorConfig {
     config
 }
 
+/// Returns whether a text is a service's own name, key, port, address or `pid:N`.
+fn is_identified_by(info: &ServiceInfo, name: &str) -> bool {
+    let port = name.trim_start_matches(':').parse().ok();
+    let own = info
+        .entity
+        .as_ref()
+        .map_or(info.name.as_str(), |entity| entity.short_name());
+    let mut names = [own, &info.key]
+        .into_iter()
+        .chain(info.listeners.iter().map(String::as_str));
+    names.any(|own| own == name.trim_end_matches(".service"))
+        || port.is_some_and(|port| info.ports.contains(&port))
+        || info.addresses.iter().any(|address| address.to_string() == name)
+        || info.pid.is_some_and(|pid| format!("pid:{pid}") == name)
+}
+
+/// Returns the one service that has exactly this name, in any of its forms.
+fn find_named_service<'a>(services: &'a [ServiceStatus], name: &str) -> Option<&'a ServiceStatus> {
+    let is_named = |ServiceStatus { info, .. }: &&ServiceStatus| {
+        let how = (info.entity.clone()).and_then(|entity| Service::new(entity).name_match(name));
+        let as_port = name.strip_prefix("port ").unwrap_or(name);
+        is_identified_by(info, as_port) || info.name == name || how == Some(NameMatch::Exact)
+    };
+    let mut named = services.iter().filter(is_named);
+    named.next().filter(|_| named.next().is_none())
+}
+
 /// Returns the one service with this name, port, address or `pid:N`, or else with this start of a name or another name.
 fn find_service<'a>(services: &'a [ServiceStatus], name: &str) -> Result<&'a ServiceStatus, String> {
-    let port = name.trim_start_matches(':').parse().ok();
-    let is_identified = |info: &ServiceInfo| {
-        let own = info
-            .entity
-            .as_ref()
-            .map_or(info.name.as_str(), |entity| entity.short_name());
-        let mut names = [own, &info.key]
-            .into_iter()
-            .chain(info.listeners.iter().map(String::as_str));
-        names.any(|own| own == name.trim_end_matches(".service"))
-            || port.is_some_and(|port| info.ports.contains(&port))
-            || info.addresses.iter().any(|address| address.to_string() == name)
-            || info.pid.is_some_and(|pid| format!("pid:{pid}") == name)
-    };
+    let port = name.trim_start_matches(':').parse::<u16>().ok();
+    let is_identified = |info: &ServiceInfo| is_identified_by(info, name);
     let is_shown_as = |info: &ServiceInfo| info.name == name;
     let is_abbreviated = |info: &ServiceInfo| {
         let mut names = info.other_names.iter().chain([&info.name]);

@@ -64,6 +64,10 @@ pub struct Plan {
     pub description: String,
     /// The text that the user should type to confirm a change that can lose much data or stop a service.
     pub confirmation: Option<String>,
+    /// The exact command. A key, a stored value and a secret setting are left out.
+    pub command: String,
+    /// A sentence on how long the change lasts, if a restart undoes it.
+    pub lifetime: Option<String>,
     db: Option<u32>,
     steps: Vec<(Location, Vec<Request>)>,
 }
@@ -73,9 +77,29 @@ impl Plan {
         Self {
             description,
             confirmation: None,
+            command: request.text(),
+            lifetime: None,
             db: None,
             steps: vec![(at, vec![request])],
         }
+    }
+
+    /// Creates the plan of a `CONFIG SET`. `config_file` is empty for a server that was started without one.
+    pub(crate) fn for_setting(description: String, node: &Address, request: Request, config_file: &str) -> Self {
+        let place = match config_file {
+            "" => "its arguments".to_owned(),
+            path => qd_os::text::escape_line(path),
+        };
+        Self {
+            lifetime: Some(format!("A restart undoes it, unless you also set it in {place}.")),
+            ..Self::new(description, at(node), request)
+        }
+    }
+
+    /// Returns whether it changes keys, whose names are in its description.
+    #[must_use]
+    pub fn changes_keys(&self) -> bool {
+        self.db.is_some()
     }
 }
 
@@ -139,6 +163,7 @@ impl Client {
         };
         Ok(Plan {
             db: Some(db),
+            command: request.name().to_owned(),
             ..Plan::new(description, location, request)
         })
     }
@@ -172,6 +197,8 @@ impl Client {
                 quoted(first)
             ),
             confirmation: Some(count.to_string()),
+            command: "UNLINK".to_owned(),
+            lifetime: None,
             db: Some(db),
             steps,
         })
@@ -191,10 +218,15 @@ impl Client {
                 } else {
                     format!(" from {old:?} to {value:?}")
                 };
-                (
-                    format!("change {name} on {node}{values}"),
-                    Request::new("CONFIG SET").arg(name).arg(value),
-                )
+                let (status, request) = (self.status(), Request::new("CONFIG SET").arg(&name).arg(value));
+                let file = status
+                    .node(node)
+                    .map_or("", |found| found.sample.info.text("config_file"));
+                let mut plan = Plan::for_setting(format!("change {name} on {node}{values}"), node, request, file);
+                if is_secret_setting(&name) {
+                    plan.command = format!("CONFIG SET {name} ***");
+                }
+                return Ok(plan);
             }
             NodeChange::KillClient(name) => {
                 let list = read(Request::new("CLIENT LIST"))?;

@@ -40,6 +40,27 @@ impl Request {
         self.arg(number.to_string())
     }
 
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Returns the command as it would be typed into redis-cli. Its arguments may be secret.
+    pub(crate) fn text(&self) -> String {
+        let words = self.command.args_iter().filter_map(|argument| match argument {
+            redis::Arg::Simple(bytes) => Some(String::from_utf8_lossy(bytes)),
+            _ => None,
+        });
+        let quoted = words.map(|word| {
+            let is_plain = |letter: char| letter.is_ascii_graphic() && !"\"'\\".contains(letter);
+            if !word.is_empty() && word.chars().all(is_plain) {
+                word.into_owned()
+            } else {
+                format!("{word:?}")
+            }
+        });
+        Vec::from_iter(quoted).join(" ")
+    }
+
     /// Returns its name in `commandstats`, such as `config|get`.
     fn stats_name(&self) -> String {
         self.name.to_lowercase().replace(' ', "|")

@@ -185,7 +185,7 @@ async fn answer(
 /// Handles the routes under `/qd/`.
 async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> Response<Full<Bytes>> {
     let what = match (method, what) {
-        ("GET", "state") | ("PUT", "stop" | "kill" | "restart" | "snapshot" | "size") => what.to_owned(),
+        ("GET", "state" | "output") | ("PUT", "stop" | "kill" | "restart" | "snapshot" | "size") => what.to_owned(),
         _ => return reply(400, fault("unknown method or path under /qd/")),
     };
     let done = tokio::task::spawn_blocking(move || match what.as_str() {
@@ -195,6 +195,7 @@ async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> 
             state["emulated"] = instance.emulation().is_some().into();
             reply(200, Some(state.to_string()))
         }
+        "output" => reply(200, Some(serde_json::Value::from(recent_output(&instance)).to_string())),
         "size" => match serde_json::from_slice(&body) {
             Ok(size) => {
                 instance.stage.resize(|sizes| sizes.attached = Some(size));
@@ -224,6 +225,21 @@ async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> 
     });
     done.await
         .unwrap_or_else(|e| reply(500, fault(&format!("The request failed: {e}"))))
+}
+
+/// Returns the last lines of the console as plain text. Unlike an attachment, it leaves the guest's window size alone.
+fn recent_output(instance: &Instance) -> String {
+    const MAX_BYTES: u16 = 16 << 10;
+    let Some(output) = instance.output() else {
+        return String::new();
+    };
+    let start = output.console.end().saturating_sub(MAX_BYTES.into());
+    let (mut lines, mut all) = (crate::lines::Lines::default(), Vec::new());
+    let bytes = output.console.read(start, MAX_BYTES.into()).bytes;
+    lines.feed(&bytes, |line| all.push(line.to_owned()));
+    all.push(String::from_utf8_lossy(lines.unfinished()).into_owned());
+    // The first line may have lost its start, and with it the name of a secret.
+    all[usize::from(start > 0)..].join("\n")
 }
 
 async fn console(upgrade: hyper::upgrade::OnUpgrade, instance: Arc<Instance>) {

@@ -4,16 +4,21 @@ use std::sync::Arc;
 
 use qd_container::{Command, Container, LogLocation, Operation, ProjectLocation, Reply};
 use qd_core::Handle;
-use qd_kit::{ActionSpec, Confirm, Marks, PaneEvent, format, line};
+use qd_kit::{
+    ActionSpec, Confirm, Marks, PaneEvent, format, line,
+    service::ServiceRef,
+    verbs::{SelectedService, ServiceVerb},
+};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
 use qd_pane::{
     Refused,
+    change::Change,
     view::{new_tab, pane_spec, why_spec},
 };
 use qd_ui::Role;
 
-use super::{ContainerView, Context, READ_ONLY, prune::ResourceAction, rows::SORT_CYCLE};
+use super::{ContainerView, Context, PendingCommand, READ_ONLY, prune::ResourceAction, rows::SORT_CYCLE};
 use crate::logs::MAX_MERGED_LOGS;
 
 const NO_ROW: &str = "no container is selected";
@@ -106,7 +111,38 @@ fn open_locations(name: &str, locations: &[String], cx: &mut Context) {
     cx.emit(new_tab(escape_line(&format!("logs {name}")), spec));
 }
 
+/// Returns the records of an operation.
+fn changes(operation: &Operation, containers: &[Arc<Container>]) -> Vec<Change> {
+    let change = |container: &Arc<Container>| {
+        let (verb, name) = (operation.verb(), escape_line(&container.name));
+        let place = if is_on_this_machine(container) {
+            ""
+        } else {
+            " on a remote daemon"
+        };
+        Change::new(&container.name, verb, format!("{verb} the container {name}{place}"))
+    };
+    containers.iter().map(change).collect()
+}
+
 impl ContainerView {
+    /// Returns the selection of a container for the verbs of services.
+    pub(super) fn service_of(&self, container: &Container) -> SelectedService {
+        // A socket may be forwarded from another machine. Unlike a name, the ID then matches nothing here.
+        let service = ServiceRef::Local(format!("container:{}", container.id));
+        let selected = SelectedService::new(service)
+            .with_name(&container.name)
+            .with_own_key(ServiceVerb::Why, "W")
+            .read_only(self.is_read_only.then_some(READ_ONLY))
+            .disabled((!is_on_this_machine(container)).then_some("its daemon is remote"));
+        // With marks, `l` is about the marked rows.
+        if self.marks.is_empty() {
+            selected.with_own_key(ServiceVerb::Logs, "l")
+        } else {
+            selected
+        }
+    }
+
     pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let (selected, targets) = (super::selected(cx).map(|row| &row.container), self.targets(cx));
         let listed = cx.rows().iter().filter(|row| row.is_marked).count();
@@ -278,28 +314,56 @@ impl ContainerView {
     }
 
     fn call(&mut self, verb: &'static str, subject: String, command: Command) -> Result<(), Refused> {
-        self.pending.push((verb, subject, self.handle.request(command)?));
+        let changes = match &command {
+            Command::Perform(operation, containers) => changes(operation, containers),
+            _ => Vec::new(),
+        };
+        let reply = self.handle.request(command)?;
+        self.pending.push(PendingCommand {
+            verb,
+            subject,
+            reply,
+            changes,
+        });
         Ok(())
     }
 
     pub(super) fn collect_replies(&mut self, cx: &mut Context) {
-        self.pending.retain_mut(|(verb, subject, reply)| {
-            let Some(reply) = reply.try_take() else { return true };
-            match reply {
-                Ok(Reply::RunCommand(Ok(command))) => {
-                    cx.info(format!("copied: {command}"));
-                    cx.emit(PaneEvent::Clipboard(command.into_bytes()));
+        self.pending.retain_mut(
+            |PendingCommand {
+                 verb,
+                 subject,
+                 reply,
+                 changes,
+             }| {
+                let Some(reply) = reply.try_take() else { return true };
+                for change in changes {
+                    let error = match &reply {
+                        Ok(Reply::Done(failures)) => {
+                            let own = failures.iter().find(|(name, _)| *name == change.service);
+                            own.map(|(_, error)| error.to_string())
+                        }
+                        Ok(_) => None,
+                        Err(error) => Some(error.to_string()),
+                    };
+                    self.changes.record(change, &error.map_or(Ok(()), Err));
                 }
-                Ok(Reply::RunCommand(Err(error))) => cx.error(format!("cannot {verb} {subject}: {error}")),
-                Ok(Reply::Done(failures)) if !failures.is_empty() => {
-                    let more = (failures.len() > 1).then(|| format!("{} failed; ", failures.len()));
-                    let (name, error) = &failures[0];
-                    cx.error(format!("{}cannot {verb} {name}: {error}", more.unwrap_or_default()));
+                match reply {
+                    Ok(Reply::RunCommand(Ok(command))) => {
+                        cx.info(format!("copied: {command}"));
+                        cx.emit(PaneEvent::Clipboard(command.into_bytes()));
+                    }
+                    Ok(Reply::RunCommand(Err(error))) => cx.error(format!("cannot {verb} {subject}: {error}")),
+                    Ok(Reply::Done(failures)) if !failures.is_empty() => {
+                        let more = (failures.len() > 1).then(|| format!("{} failed; ", failures.len()));
+                        let (name, error) = &failures[0];
+                        cx.error(format!("{}cannot {verb} {name}: {error}", more.unwrap_or_default()));
+                    }
+                    Ok(_) => cx.info(format!("{verb} {subject}: done")),
+                    Err(error) => cx.error(format!("cannot {verb} {subject}: {error}")),
                 }
-                Ok(_) => cx.info(format!("{verb} {subject}: done")),
-                Err(error) => cx.error(format!("cannot {verb} {subject}: {error}")),
-            }
-            false
-        });
+                false
+            },
+        );
     }
 }

@@ -20,11 +20,13 @@ use qd_container::{Command, Container, ContainerEngine, ContainerRow, DiskUsage,
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, TableAreas, View,
-    format, line,
+    format, line, verbs::SelectedService,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    change::{Change, ChangeLog},
+    option,
     view::{EngineGuard, no_match_text},
 };
 use qd_tty::{Rect, Size};
@@ -104,6 +106,15 @@ fn selected(cx: &Context) -> Option<&ContainerRow> {
     cx.selected()?.as_container()
 }
 
+/// A command without a reply.
+struct PendingCommand {
+    verb: &'static str,
+    subject: String,
+    reply: PendingReply<Reply>,
+    /// The records for when it has ended, one for each container that it changes.
+    changes: Vec<Change>,
+}
+
 struct ContainerView {
     fronts: Fronts,
     tabs: Vec<Tab>,
@@ -117,8 +128,8 @@ struct ContainerView {
     marks: HashSet<String>,
     /// The ID of the container that was marked last, where a range begins.
     anchor: Option<String>,
-    /// Commands without a reply, each with its verb and its subject.
-    pending: Vec<(&'static str, String, PendingReply<Reply>)>,
+    pending: Vec<PendingCommand>,
+    changes: ChangeLog,
     /// The containers of the last request for samples, and its time.
     sampled: (HashSet<String>, Instant),
     spawner: task::Spawner,
@@ -161,6 +172,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         marks: HashSet::new(),
         anchor: None,
         pending: Vec::new(),
+        changes: ChangeLog::new(context),
         sampled: (HashSet::new(), Instant::now()),
         spawner: task::Spawner {
             runtime: context.runtime.clone(),
@@ -306,6 +318,10 @@ impl View for ContainerView {
         }
     }
 
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        Some(self.service_of(&selected(cx)?.container))
+    }
+
     fn back(&mut self, cx: &mut Context) -> bool {
         self.version += 1;
         cx.tab() == CONTAINERS && !std::mem::take(&mut self.marks).is_empty()
@@ -437,7 +453,7 @@ impl View for ContainerView {
             }
             (None, tab) => return Some(self.lists[tab].summary(tab)),
         }
-        if let Some((verb, subject, _)) = self.pending.last() {
+        if let Some(PendingCommand { verb, subject, .. }) = self.pending.last() {
             return Some(line(format!("waiting to {verb} {subject}\u{2026}"), Role::TextInfo));
         }
         let is_complete = self.snapshot.is_loaded && self.snapshot.errors.is_empty();
@@ -502,6 +518,11 @@ impl View for ContainerView {
 }
 
 impl SessionHooks for ContainerView {
+    /// Records a change when it ends, also if the user has gone to another tab.
+    fn poll_events(&mut self, cx: &mut Context) {
+        self.collect_replies(cx);
+    }
+
     fn is_restricted(&self) -> bool {
         self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
     }

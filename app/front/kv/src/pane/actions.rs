@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use qd_kit::{ActionSpec, Confirm, Context, Prompt, format};
 use qd_kv_view::{
-    Action as Admin, Backend, ClusterStatus, Command, Confirmation, Keyspace, NodeId, NodeState, Region, RegionId,
-    Role, Verb, Writes,
+    Action as Admin, Backend, CanWrite, ClusterStatus, Command, Confirmation, Keyspace, NodeId, NodeState, Region,
+    RegionId, Role, Verb, Writes,
 };
 use qd_pane::{PaneEvent, Refused};
 
@@ -36,6 +36,7 @@ pub(super) enum Action {
     Delete,
     Undo,
     EnableWrites,
+    ConfigureTls,
     ShowVerdict,
     ProposeReclaim,
     Reclaim,
@@ -57,6 +58,8 @@ pub(super) enum Input {
     SnapshotFile(NodeId),
     NodeAddress,
     CompactRevision,
+    User,
+    Password,
 }
 
 /// Returns an action's label, with the names of its targets.
@@ -208,6 +211,11 @@ impl KvView {
             }
         }));
 
+        let login = prompt_spec("L", "log in\u{2026}", Input::User);
+        let needs_login = self.health.load().needs_login();
+        all.extend((self.etcd.is_some()).then(|| if needs_login { login.hint("log in") } else { login }));
+        all.extend((!self.is_embedded).then(|| spec("T", "connect with certificates\u{2026}", Action::ConfigureTls)));
+
         let (is_keys, is_key) = (cx.tab() == KEYS, matches!(item, Some(Item::Key(_))));
         let is_folder = matches!(item, Some(Item::Folder(_))) && !cx.is_detail_focused();
         // Otherwise the arrows switch sections or scroll columns.
@@ -275,6 +283,9 @@ impl KvView {
                 .disabled(status.refuses(Verb::Compact)),
             match status.writes {
                 Writes::On => spec("W", "make this pane read-only", make_read_only),
+                Writes::Off if self.health.load().verdict.can_write == CanWrite::No => {
+                    spec("W", "enable writes", Action::EnableWrites).hint("enable writes")
+                }
                 Writes::Off => spec("W", "enable writes", Action::EnableWrites),
             },
         ]);
@@ -367,6 +378,7 @@ impl KvView {
                 let question = format!("enable writes to {} {}?", status.backend.name(), status.name);
                 cx.confirm(Confirm::new(question), Action::Send(Command::AllowWrites(Writes::On)));
             }
+            (Action::ConfigureTls, _) => self.open_tls_form(cx),
             (Action::SetKeyspace(space), _) => {
                 self.space = space;
                 self.usage = None;
@@ -420,6 +432,8 @@ impl KvView {
                 let name = self.cluster.picture().name.replace([':', '/'], "-");
                 return Prompt::new("save to: ", &format!("{name}.db"), "the path of a new file").for_path();
             }
+            Input::User => ("user: ", String::new(), "for example root"),
+            Input::Password => return Prompt::new("password: ", "", "it is neither shown nor saved").secret(),
             Input::NodeAddress => {
                 let help = "for example http://10.0.0.4:2380; the node joins as a learner";
                 ("peer address: ", String::new(), help)
@@ -452,6 +466,12 @@ impl KvView {
                 });
                 return Ok(());
             }
+            Input::User if text.is_empty() => return Err("a user name is required".into()),
+            Input::User => {
+                text.clone_into(&mut self.typed_user);
+                return self.run_action(Action::Prompt(Input::Password), cx);
+            }
+            Input::Password => return self.log_in(typed),
             Input::SplitKey(region) => Admin::Split {
                 region,
                 key: parse_key(text),

@@ -6,7 +6,8 @@ use qd_core::Severity;
 use qd_diagnosis_store::ConditionReporter;
 use qd_kit::Context;
 use qd_kv_view::{
-    Action, Backend, CLIENT_ERRORS_RULE, CanWrite, ClusterStatus, Confirmation, NodeState, Observations, Verdict,
+    Action, Backend, CLIENT_ERRORS_RULE, CanWrite, ClusterStatus, Confirmation, NodeState, Observations, QuorumCheck,
+    Verdict,
 };
 
 use super::KvView;
@@ -37,6 +38,22 @@ impl Assessment {
             .problems
             .retain(|problem| problem.rule != CLIENT_ERRORS_RULE || problem.severity >= min_severity);
         Self { program, verdict, seen }
+    }
+
+    pub(super) fn needs_login(&self) -> bool {
+        self.seen.quorum == QuorumCheck::NeedsLogin
+    }
+
+    /// Returns the verdict for the head of the first tab, where a login has a key.
+    pub(super) fn head(&self, status: &ClusterStatus) -> Verdict {
+        let mut head = self.verdict.clone();
+        let mut problems = head.problems.iter_mut();
+        if let Some(problem) = problems.find(|problem| problem.can_write == CanWrite::Unknown)
+            && self.needs_login()
+        {
+            problem.repair = format!("L logs in to {}", status.name);
+        }
+        head
     }
 
     pub(super) fn report(&self, status: &ClusterStatus, reporter: &ConditionReporter) {
@@ -81,8 +98,12 @@ impl KvView {
             Arc::clone(&self.wake),
         );
         self.reclaim = Some(receiver);
+        let description = format!("compact and defragment etcd {}, and disarm NOSPACE", status.name);
+        let (changes, change) = (self.changes.clone(), self.change("reclaim", description));
         self.runtime.spawn(async move {
-            let _closed = sender.send(etcd.reclaim(&status).await);
+            let result = etcd.reclaim(&status).await;
+            changes.record(&change, &result);
+            let _closed = sender.send(result);
             wake();
         });
     }

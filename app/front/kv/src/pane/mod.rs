@@ -5,6 +5,7 @@
 mod actions;
 mod browse;
 mod choice;
+mod connection;
 mod detail;
 mod errors;
 mod health;
@@ -24,17 +25,18 @@ use std::{
 
 use qd_core::{Handle, Timestamp, Wake, WakeGuard, WatchCell};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Column, Context, Detail, Edited, FilterPrompt, InputError, Line, Row, Tab, TableAreas,
-    View, format, line,
+    ActionSpec, Canvas, Choice, Column, Context, Detail, Edited, FilterPrompt, Form, InputError, Line, Row, Tab,
+    TableAreas, View, format, line, verbs::SelectedService,
 };
 use qd_kv_view::{Backend, CanWrite, Cluster, ClusterStatus, CommandError, Keyspace, MAX_LEASES, Observations, Writes};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, Refused, TimeMode, option};
+use qd_pane::{OpenContext, Pane, PaneKind, Refused, TimeMode, change::ChangeLog, option};
 use qd_tty::Rect;
 use qd_ui::Role;
 
 use actions::Action;
 pub(crate) use actions::label as action_label;
+use connection::{Connector, Observer};
 use health::Assessment;
 pub(crate) use health::reclaim_question;
 pub(crate) use options::flag;
@@ -42,7 +44,11 @@ use rows::Item;
 pub(crate) use rows::role_text;
 pub(crate) use value::key_text;
 
-use crate::{engine::StoreEngine, recording, verdict};
+use crate::{
+    engine::StoreEngine,
+    local::{self, LocalService},
+    recording, verdict,
+};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("kv", "a replicated key-value store: nodes, regions and keys", open);
@@ -133,7 +139,14 @@ struct KvView {
     records_values: bool,
     handover_scope: Option<String>,
     wake: Wake,
-    _guard: WakeGuard,
+    observer_guard: WakeGuard,
+    connector: Connector,
+    /// The user whose password is being typed.
+    typed_user: String,
+    /// Added to the versions of the verdicts.
+    version_base: u64,
+    service: Option<LocalService>,
+    changes: ChangeLog,
     history: overview::LoadHistory,
     /// Increases with every change of the keys or the details that is not part of the cluster's status.
     version: u64,
@@ -161,31 +174,16 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     }
     let delimiter = options::delimiter(spec)?;
     let records_values = recording::records_values(spec)? || options::is_embedded(spec);
-    let StoreEngine {
-        cluster,
-        observations,
-        etcd,
-    } = options::start_engine(context, spec)?;
-    let history = overview::LoadHistory::default();
-    let (recorded, engine, wake) = (history.clone(), Arc::clone(&cluster), Arc::clone(&context.wake));
-    let health = WatchCell::new(Assessment::new(&cluster.picture(), observations.load()));
-    let (latest, reporter) = (
-        health.clone(),
-        parking_lot::Mutex::new(qd_diagnosis_store::ConditionReporter::default()),
-    );
-    let assess: Wake = Arc::new(move || {
-        // The lock keeps an older assessment from replacing a newer one.
-        let reporter = reporter.lock();
-        let status = engine.picture();
-        recorded.record(&status);
-        let assessment = Assessment::new(&status, observations.load());
-        assessment.report(&status, &reporter);
-        latest.publish(assessment);
-        drop(reporter);
-        wake();
-    });
-    let guard = cluster.on_change(Arc::clone(&assess));
-    assess();
+    let connector = Connector::new(context, spec);
+    let engine = if !options::is_embedded(spec) {
+        options::attach(&connector)?
+    } else if local::is_anonymous(spec)? {
+        return Err("`anonymous` needs `etcd`, `pd` or `redis`".into());
+    } else {
+        options::start_embedded(context, spec)?
+    };
+    let Observer { health, history, guard } = Observer::start(&engine, &context.wake);
+    let StoreEngine { cluster, etcd, .. } = engine;
     let wants_regions = option(spec, "view").is_some_and(|name| name.eq_ignore_ascii_case("regions"));
     let mut view = KvView {
         has_errors_tab: etcd.is_some() && !wants_regions,
@@ -199,7 +197,12 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         records_values,
         handover_scope: qd_os::handover::scope(),
         wake: Arc::clone(&context.wake),
-        _guard: guard,
+        observer_guard: guard,
+        connector,
+        typed_user: String::new(),
+        version_base: 0,
+        service: LocalService::from_spec(spec)?,
+        changes: ChangeLog::new(context),
         history,
         version: 0,
         requests: Vec::new(),
@@ -217,9 +220,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     };
     view.browse(value::parse_key(option(spec, "prefix").unwrap_or_default()));
     let pane = context.pane(view, spec)?;
-    context.publish(&*cluster);
-    let (name, inlet) = (context.outlet.source().as_str(), qd_kv_view::StoreInlet(cluster));
-    context.outlet.bus().register_inlet(name, Arc::new(inlet));
+    pane.view.connector.publish(cluster);
     Ok(Box::new(pane))
 }
 
@@ -267,6 +268,18 @@ impl View for KvView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         let Action::Prompt(input) = action else { return Ok(()) };
         Ok(self.submit_input(*input, text, cx).map_err(String::from)?)
+    }
+
+    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
+        Ok(self.use_certificates(form)?)
+    }
+
+    fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
+        let (service, status) = (self.service.as_ref()?, self.cluster.picture());
+        // The other members of a cluster may be other services, or on other machines.
+        let is_ambiguous = matches!(cx.selected(), Some(Item::Node(_))) && status.nodes.len() > 1;
+        let reason = is_ambiguous.then_some("this row may be another member; select the service on its map");
+        Some(service.selection().read_only(reason))
     }
 
     fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
@@ -339,7 +352,7 @@ impl View for KvView {
         Some(match tab {
             KEYS => self.version,
             USAGE => self.version + self.usage.as_ref().map_or(0, usage::UsageScan::version),
-            _ => self.health.version(),
+            _ => self.version_base + self.health.version(),
         })
     }
 
@@ -430,7 +443,11 @@ impl View for KvView {
     fn status(&self, cx: &Context<Self>) -> String {
         let health = self.health.load();
         let mut up = nodes_up(&self.cluster.picture(), &health.seen);
-        if health.verdict.can_write >= CanWrite::Partly {
+        if cx.is_compact() {
+            let writes = (self.cluster.picture().writes == Writes::On).then(|| "writes on".to_owned());
+            let parts = [verdict::marked_label(&health.verdict), up].into_iter().chain(writes);
+            up = Vec::from_iter(parts.filter(|part| !part.is_empty())).join(" \u{b7} ");
+        } else if health.verdict.can_write >= CanWrite::Partly {
             up = format!("{} \u{b7} {up}", verdict::label(&health.verdict));
         }
         let Some(scan) = self.scan.as_ref().filter(|_| cx.tab() == KEYS) else {
@@ -442,6 +459,9 @@ impl View for KvView {
 
     fn summary(&self, cx: &Context<Self>) -> Option<Line> {
         let (status, tab) = (self.cluster.picture(), cx.tab());
+        if tab == CLUSTER && cx.is_compact() {
+            return None;
+        }
         // The first tab shows this in its verdict.
         if tab != CLUSTER && self.health.load().seen.is_disk_hung {
             return Some(line("the store's directory does not respond", Role::TextError));
@@ -496,7 +516,7 @@ impl View for KvView {
         (cx.tab() == CLUSTER && !cx.is_detail_open()).then(|| {
             let (status, health) = (self.cluster.picture(), self.health.load());
             let overview = |size| overview::lines(&status, &health.seen, size);
-            let charts = if status.regions.is_empty() {
+            let charts = if status.regions.is_empty() || cx.is_compact() {
                 Vec::new()
             } else {
                 self.history.charts(status.backend)
@@ -504,7 +524,7 @@ impl View for KvView {
             verdict::draw_dashboard(
                 canvas,
                 area,
-                (health.program, &health.verdict),
+                (health.program, &health.head(&status)),
                 cx.rows().len(),
                 &overview,
                 &charts,

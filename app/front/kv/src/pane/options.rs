@@ -19,6 +19,7 @@ use qd_pane::{
     view::refused,
 };
 
+use super::connection::Connector;
 use crate::{engine::StoreEngine, local_etcd};
 
 /// The address in the default layout and the form. It does not count as chosen by the user.
@@ -47,6 +48,7 @@ const KEY: Field = Field::new(
     FieldKind::Path,
     "Private key of the client certificate, for example me.key",
 );
+pub(super) const TLS_FIELDS: &[Field] = &[CA, CERT, KEY];
 const WRITE: Field = Field::new(
     "write",
     FieldKind::Choice(&["true", "false"]),
@@ -222,56 +224,63 @@ fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
     })
 }
 
-/// Attaches to the cluster that the options name, or starts a store in the session.
-pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<StoreEngine, Refused> {
-    let (supervisor, name) = (context.supervisor, spec.name.as_deref().unwrap_or("kv"));
-    let (source, policy) = (SourceId::new(name), Policy::default());
+fn source_name(spec: &PaneSpec) -> &str {
+    spec.name.as_deref().unwrap_or("kv")
+}
+
+/// Attaches to the cluster that the options name.
+pub(super) fn attach(connector: &Connector) -> Result<StoreEngine, Refused> {
+    let (supervisor, spec) = (&connector.supervisor, &connector.spec);
+    let source = SourceId::new(source_name(spec));
     let checked_config = |endpoints| -> Result<Config, Refused> {
-        let (config, _runtime) = (attach_config(spec, endpoints)?, context.runtime.enter());
+        let (mut config, _runtime) = (attach_config(spec, endpoints)?, connector.runtime.enter());
+        config.user = connector.login.clone().or(config.user);
         // Creating a client validates the endpoints and TLS files without connecting.
         Session::new(config.clone()).map_err(refused)?;
         Ok(config)
     };
-    Ok(match (option(spec, "etcd"), option(spec, "pd")) {
-        (Some(_), Some(_)) => return Err(Refused("`etcd` and `pd` cannot be set together".to_owned())),
+    match (option(spec, "etcd"), option(spec, "pd")) {
+        (Some(endpoints), None) => {
+            let mut attachment = Attachment::default();
+            attachment.tunnel = uses_local_certs(spec)?.then_some(qd_kv_etcd::LOCAL_TUNNEL);
+            StoreEngine::etcd(supervisor, source, checked_config(endpoints)?, attachment)
+        }
         (None, Some(_)) if option(spec, "user").is_some() => {
-            return Err("`user` is unsupported for TiKV: authenticate with `cert` and `key`".into());
+            Err("`user` is unsupported for TiKV: authenticate with `cert` and `key`".into())
         }
         (None, Some(endpoints)) => {
             let Config {
                 endpoints, tls, writes, ..
             } = checked_config(endpoints)?;
-            let config = qd_kv_tikv::Config { endpoints, tls, writes };
-            StoreEngine::tikv(supervisor, source, config)?
+            StoreEngine::tikv(supervisor, source, qd_kv_tikv::Config { endpoints, tls, writes })
         }
-        (Some(endpoints), None) => {
-            let mut attachment = Attachment::default();
-            attachment.tunnel = uses_local_certs(spec)?.then_some(qd_kv_etcd::LOCAL_TUNNEL);
-            StoreEngine::etcd(supervisor, source, checked_config(endpoints)?, attachment)?
-        }
-        (None, None) => {
-            let (access, fallback_access) = access(spec)?;
-            let observations = WatchCell::new(Observations::default());
-            let mut session = SessionOptions::new(access, fallback_access).with_observations(observations.clone());
-            if option(spec, "listen").is_some() {
-                session = session.without_fallback();
-            }
-            let config = embedded_config(spec, context.session.state.as_deref(), name)?;
-            // A full or read-only disk may become writable at any time.
-            let backoff = Backoff {
-                cap: MAX_RESTART_DELAY,
-                ..Backoff::default()
-            };
-            let policy = Policy {
-                max_failures: None,
-                backoff,
-                ..policy
-            };
-            let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
-            let cluster = supervisor.start_with(source, config, policy, run).map_err(refused)?;
-            StoreEngine::embedded(Arc::new(cluster), observations)
-        }
-    })
+        _ => Err("`etcd` and `pd` cannot be set together".into()),
+    }
+}
+
+/// Starts a store in the session.
+pub(super) fn start_embedded(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<StoreEngine, Refused> {
+    let (access, fallback_access) = access(spec)?;
+    let observations = WatchCell::new(Observations::default());
+    let mut session = SessionOptions::new(access, fallback_access).with_observations(observations.clone());
+    if option(spec, "listen").is_some() {
+        session = session.without_fallback();
+    }
+    let name = source_name(spec);
+    let config = embedded_config(spec, context.session.state.as_deref(), name)?;
+    // A full or read-only disk may become writable at any time.
+    let backoff = Backoff {
+        cap: MAX_RESTART_DELAY,
+        ..Backoff::default()
+    };
+    let policy = Policy {
+        max_failures: None,
+        backoff,
+        ..Policy::default()
+    };
+    let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
+    let cluster = context.supervisor.start_with(SourceId::new(name), config, policy, run);
+    Ok(StoreEngine::embedded(Arc::new(cluster.map_err(refused)?), observations))
 }
 
 /// Returns the row of a choice for a layout that names an etcd.

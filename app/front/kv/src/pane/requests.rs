@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use qd_core::supervise::{CallError, PendingReply};
 use qd_kit::{Confirm, Context, Edited};
-use qd_kv_view::{Answer, Command, CommandError, Entry, Expect, Keyspace, Page, Reply};
-use qd_pane::{Refused, view::refused};
+use qd_kv_view::{Action as Admin, Answer, Command, CommandError, Entry, Expect, Keyspace, Page, Reply};
+use qd_pane::{Refused, change::Change, view::refused};
 
 use super::{
     KvView,
@@ -38,6 +38,8 @@ pub(super) enum Purpose {
 pub(super) struct Request {
     reply: Result<PendingReply<Reply>, CallError>,
     pub(super) purpose: Purpose,
+    /// The record for when it has ended, if it changes the store.
+    change: Option<Change>,
 }
 
 /// A conditional put or delete.
@@ -132,8 +134,34 @@ impl KvView {
         !self.records_values || is_secret(key)
     }
 
+    pub(super) fn change(&self, verb: &str, description: String) -> Change {
+        let status = self.cluster.picture();
+        let address = || format!("{} {}", status.backend.name(), status.name);
+        let service = self
+            .service
+            .as_ref()
+            .map_or_else(address, |service| service.name.clone());
+        Change::new(service, verb, description)
+    }
+
+    /// Returns the record of a command that changes the store. It names no key, which can hold the ID of a session.
+    fn change_of(&self, command: &Command) -> Option<Change> {
+        let status = self.cluster.picture();
+        let (verb, action) = match command {
+            Command::Put { .. } => ("write", "write a key".to_owned()),
+            Command::Delete { .. } => ("delete", "delete a key".to_owned()),
+            Command::Act(Admin::Check | Admin::Snapshot { .. }) => return None,
+            Command::Act(Admin::Split { region, .. }) => ("configure", format!("split region {region}")),
+            Command::Act(action @ Admin::Restart { .. }) => ("restart", super::action_label(action, &status)),
+            Command::Act(action) => ("configure", super::action_label(action, &status)),
+            _ => return None,
+        };
+        Some(self.change(verb, format!("{action} in the store {}", status.name)))
+    }
+
     pub(super) fn send(&mut self, command: Command, purpose: Purpose) {
         self.requests.push(Request {
+            change: self.change_of(&command),
             reply: self.cluster.ask(command),
             purpose,
         });
@@ -167,7 +195,15 @@ impl KvView {
             };
             Some((index, reply.map_err(CommandError::Unavailable).flatten()))
         }) {
-            let purpose = self.requests.remove(index).purpose;
+            let Request { purpose, change, .. } = self.requests.remove(index);
+            if let Some(change) = change {
+                // The error of a conflict has the key's current value.
+                let result = reply.as_ref().map_err(|error| match error {
+                    CommandError::Changed(_) => "write conflict".to_owned(),
+                    error => error.to_string(),
+                });
+                self.changes.record(&change, &result);
+            }
             if let Err(error) = self.handle_response(purpose, reply, cx) {
                 cx.error(error);
             }

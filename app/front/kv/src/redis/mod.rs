@@ -29,8 +29,11 @@ fn tls_config(option: &dyn Fn(&str) -> Option<String>, base: &Path) -> TlsConfig
 }
 
 /// Completes a configuration from a pane's options, into which the flags are converted too, and from the environment.
+///
+/// With the option `anonymous`, only a password that the options name is used.
 fn configure(mut config: Config, option: &dyn Fn(&str) -> Option<String>, base: &Path) -> Result<Config, Error> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let implicit = |name: &str| variable(name).filter(|_| option("anonymous").is_none());
     let unreadable = |cause| Error::Invalid(format!("cannot read the password: {cause}"));
     let password = if let Some(file) = option("password-file") {
         let text = qd_os::input::read_text(base.join(&file), MAX_PASSWORD_BYTES);
@@ -42,11 +45,11 @@ fn configure(mut config: Config, option: &dyn Fn(&str) -> Option<String>, base: 
     } else if let Some(name) = option("password-env") {
         Some(variable(&name).ok_or_else(|| unreadable(format!("`{name}` is not set")))?)
     } else {
-        variable("REDISCLI_AUTH").or_else(|| variable("VALKEYCLI_AUTH"))
+        implicit("REDISCLI_AUTH").or_else(|| implicit("VALKEYCLI_AUTH"))
     };
     config.login.password = config.login.password.or(password);
     config.login.user = option("user").or(config.login.user);
-    config.sentinel_login.password = variable("QD_SENTINEL_AUTH");
+    config.sentinel_login.password = implicit("QD_SENTINEL_AUTH");
     config.master = option("master");
     for text in option("send-login-to").iter().flat_map(|list| list.split(',')) {
         // The text may be a URL with a password, so it is not repeated.

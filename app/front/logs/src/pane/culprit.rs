@@ -160,6 +160,11 @@ impl Follower {
         })
     }
 
+    /// Returns the name of the service whose logs these locations are, unless they are the machine's.
+    pub(super) fn culprit(&self, shown: &[String]) -> Option<&str> {
+        (shown != self.home).then_some(self.owner.as_str())
+    }
+
     /// Returns whether root may see a log that the pane would show.
     pub(super) fn is_restricted(&self) -> bool {
         !self.subscription.has_system_log || matches!(*self.target, LogTarget::Hidden(_))
@@ -260,6 +265,11 @@ impl LogView {
 
     /// Returns whether the pane has opened the shown log by itself, and no user has turned to it.
     pub(super) fn shows_unattended_culprit(&self, cx: &Context) -> bool {
+        if let Some(companion) = &self.companion {
+            let is_narrowed = self.search.is_some() || !self.filter_text().is_empty();
+            let is_reading = !self.nav.is_following || cx.tab() != LINES || cx.time().is_some();
+            return !(companion.is_focused || is_narrowed || is_reading || self.job.is_some());
+        }
         (self.follower.as_ref()).is_some_and(|follower| {
             self.locations != follower.home && !follower.is_focused && !self.is_in_use(follower, cx)
         })

@@ -5,6 +5,7 @@
 
 mod actions;
 mod bar_width;
+mod companion;
 mod containers;
 mod culprit;
 mod draw;
@@ -22,6 +23,7 @@ mod marks;
 mod navigate;
 mod opening;
 mod options;
+mod owner;
 mod panels;
 mod pattern_scan;
 mod patterns;
@@ -117,6 +119,8 @@ struct LogView {
     /// Whether the lines come from a recording.
     is_replayed: bool,
     service: Option<service::ServiceState>,
+    /// Present on a service's tab.
+    companion: Option<companion::CompanionState>,
     excerpt: excerpt::ExcerptState,
     publisher: publish::Publisher,
     wake: Wake,
@@ -178,11 +182,13 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     } else if is_default {
         locations.push(sources::system_logs().to_owned());
     }
+    let is_companion = qd_pane::companions::Role::from_spec(spec).is_some();
+    let body_top = tab_bar_height(context.size, is_companion);
     let source_context = sources::SourceContext {
         runtime: context.runtime.clone(),
         fronts: context.fronts,
         bus: Arc::clone(context.bus),
-        limits_journals: false,
+        limits_journals: is_companion,
     };
     let mut opened = sources::open_all(&locations, &options, &source_context);
     if is_default && opened.is_err() {
@@ -201,6 +207,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let view = LogView {
         follower: follower.transpose()?,
         service,
+        companion: is_companion.then(Default::default),
         is_replayed: context.replay.is_some(),
         excerpt: Default::default(),
         locations,
@@ -221,7 +228,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         },
         reported_exits: Vec::new(),
         reported_title: String::new(),
-        nav: navigate::Navigation::new(context.size.rows.saturating_sub(2 * tab_bar_height(context.size))),
+        nav: navigate::Navigation::new(context.size.rows.saturating_sub(2 * body_top)),
         start_line: start_line.map_err(|_| "invalid `line` option: expected a line number")?,
         time_cursor: context.time.get(),
         layout: Default::default(),
@@ -239,15 +246,19 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         ticks: Default::default(),
         revision: 0,
         body_size: context.size,
-        body_top: tab_bar_height(context.size),
+        body_top,
         drawn_rows: Vec::new(),
         drawn_text: String::new(),
         row_cache: Default::default(),
         logs,
     };
     let mut pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    pane.cx.set_verb_support(context.verb_support());
+    if is_companion {
+        pane.cx.allow_compact_form(context.size);
+    }
     // It shares its tab with other panes, so most lines would be cut before their message.
-    pane.view.layout.is_wrapped |= follows_findings;
+    pane.view.layout.is_wrapped |= follows_findings || is_companion;
     pane.view.load_extractors(spec, &mut pane.cx).map_err(refused)?;
     pane.view.load_marks(&mut pane.cx);
     if let Some(text) = option(spec, "filter") {
@@ -269,9 +280,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     Ok(Box::new(pane))
 }
 
-/// Returns the rows that the kit takes for the tab bar, which a very low pane lacks, like the status line.
-fn tab_bar_height(pane: Size) -> u16 {
-    u16::from(pane.rows > 5)
+/// Returns the rows that the kit takes for the tab bar, which a very low or compact pane lacks, like the status line.
+fn tab_bar_height(pane: Size, is_companion: bool) -> u16 {
+    let min_rows = if is_companion { qd_kit::FULL_FORM_ROWS } else { 6 };
+    u16::from(pane.rows >= min_rows)
 }
 
 fn show_error(result: Fallible, cx: &mut Context) {

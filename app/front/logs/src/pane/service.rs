@@ -2,12 +2,18 @@
 //!
 //! With `path` as well, the name is not looked up and only labels these logs.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use qd_os::blocking::BlockingCall;
 
-use super::{Fallible, LogView};
+use super::{Context, Fallible, LogView};
 use crate::services::{self, LookupError};
+
+/// A look-up reads all of /proc, so the pauses between unsuccessful ones double from the first of these to the second.
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
 
 #[derive(Clone)]
 struct FoundLogs {
@@ -22,7 +28,9 @@ pub(super) struct ServiceState {
     /// The locations in the options.
     given: Vec<String>,
     /// The locations that the last look-up opened.
-    opened: Vec<String>,
+    pub(super) opened: Vec<String>,
+    /// The start of the last look-up, and the pause until the next.
+    retry: (Instant, Duration),
     call: Option<BlockingCall<Result<FoundLogs, LookupError>>>,
     /// Why some or all of its logs are not shown.
     pub(super) problems: Vec<String>,
@@ -34,6 +42,7 @@ impl ServiceState {
             name: name.to_owned(),
             given,
             opened: Vec::new(),
+            retry: (Instant::now(), RETRY_DELAYS.0),
             call: None,
             problems: Vec::new(),
         }
@@ -41,11 +50,11 @@ impl ServiceState {
 
     /// Returns the text of a pane without sources, unless the user has removed them.
     pub(super) fn empty_message(&self) -> Option<String> {
-        let searching = self
-            .call
-            .as_ref()
-            .map(|_| format!("Searching for the logs of {}\u{2026}", self.name));
-        searching.or_else(|| self.problems.first().cloned())
+        let searching = || {
+            let name = self.call.as_ref().map(|_| &self.name)?;
+            Some(format!("Searching for the logs of {name}\u{2026}"))
+        };
+        self.problems.first().cloned().or_else(searching)
     }
 }
 
@@ -59,7 +68,9 @@ impl LogView {
         let (fronts, wake) = (self.feeds.context.fronts, Arc::clone(&self.wake));
         let find = move || {
             if readable.is_empty() {
-                let found = services::lookup(&services::discover(fronts), &name)?;
+                // `qd why` and the verbs of services write the kind of a container in this way.
+                let qualified = name.replacen("container:", "container/", 1);
+                let found = services::lookup(&services::discover(fronts), &qualified)?;
                 (name, readable) = (found.to_string(), found.locations);
             }
             let problems = services::remove_unreadable(&mut readable);
@@ -71,6 +82,30 @@ impl LogView {
         };
         service.call = Some(BlockingCall::start(find, move |_| wake())?);
         Ok(())
+    }
+
+    /// Searches again while a service's tab has none of its logs, or one has ended, as when its container was replaced.
+    pub(super) fn retry_service(&mut self, cx: &mut Context) -> Fallible {
+        let is_idle = self.companion.is_some() && self.opening.is_none() && !self.is_replayed;
+        let Some(service) = self
+            .service
+            .as_mut()
+            .filter(|service| is_idle && service.call.is_none())
+        else {
+            return Ok(());
+        };
+        let has_ended = self.logs.snapshot().sources.iter().any(|source| source.ended.is_some());
+        if !service.opened.is_empty() && !has_ended {
+            service.retry.1 = RETRY_DELAYS.0;
+            return Ok(());
+        }
+        let (last, pause) = service.retry;
+        if let Some(rest) = pause.checked_sub(last.elapsed()) {
+            cx.redraw_in(rest);
+            return Ok(());
+        }
+        service.retry = (Instant::now(), RETRY_DELAYS.1.min(pause * 2));
+        self.look_up_service()
     }
 
     /// Opens the logs once they have been found. Sources that the user has added stay.

@@ -13,6 +13,7 @@ use qd_kit::{
     ActionSpec, Column, Detail, Line, Row, Tab, View, field,
     format::{clock, plural, severity_role},
     line,
+    verbs::{SelectedService, ServiceVerb},
 };
 use qd_logs_view::plain;
 use qd_mux::PaneSpec;
@@ -250,6 +251,14 @@ impl View for ServiceList {
                 .checked_duration_since(Instant::now())
                 .unwrap_or(REFRESH_INTERVAL),
         );
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        let row = cx.selected()?;
+        let selected = super::owner::service_of(Some(&row.service.to_string()), &row.service.locations)?;
+        let error = row.activity.last_error.as_ref().map(|error| error.message.clone());
+        let selected = selected.with_message(error.unwrap_or_default());
+        Some(selected.with_own_key(ServiceVerb::Logs, "Enter"))
     }
 
     fn rows(&self, _: usize) -> Vec<Row<Self::Item>> {

@@ -9,14 +9,17 @@ pub(super) const UNREAD_NOTICE: &str = "earlier lines are not read yet; Home rea
 impl LogView {
     /// Reads all lines for a user or script that works with the pane, unless the pane has chosen the logs by itself.
     pub(super) fn index_chosen_logs(&self) {
-        if self.follower.is_none() {
+        if self.follower.is_none() && self.companion.is_none() {
             self.logs.index_all();
         }
     }
 
     /// Reads all lines if a user has filtered the logs that the pane has chosen.
     pub(super) fn index_for_filter(&self) {
-        if (self.follower.as_ref()).is_some_and(|follower| follower.is_users_filter(&self.filter_text())) {
+        let is_filtered_companion = self.companion.is_some() && !self.filter_text().is_empty();
+        let is_filtered_follower =
+            (self.follower.as_ref()).is_some_and(|follower| follower.is_users_filter(&self.filter_text()));
+        if is_filtered_companion || is_filtered_follower {
             self.logs.index_all();
         }
     }

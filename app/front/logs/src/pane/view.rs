@@ -11,6 +11,7 @@ use qd_kit::{
     Scroll, Tab, TableAreas, View,
     format::{grouped, plural},
     line, now,
+    verbs::SelectedService,
 };
 use qd_logs_view::{Anchor, LineNumber, plain};
 use qd_pane::{LogExcerpts, SessionHooks, view::refused};
@@ -136,6 +137,10 @@ impl View for LogView {
         self.selected()?.time
     }
 
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        self.line_service().filter(|_| !hides_lines(cx))
+    }
+
     fn back(&mut self, cx: &mut Context) -> bool {
         if hides_lines(cx) {
             return self.leave_values(cx);
@@ -214,6 +219,9 @@ impl View for LogView {
     fn status(&self, _: &Context) -> String {
         if let Some(time) = self.excerpt.taken {
             return format!("last lines at {}", qd_kit::format::clock(time));
+        }
+        if let Some(status) = self.companion_status() {
+            return status;
         }
         let snapshot = self.snapshot();
         if snapshot.sources.is_empty() {
@@ -395,9 +403,11 @@ impl LogView {
         self.follow_culprit(cx);
         self.index_for_filter();
         show_error(self.poll_service(), cx);
+        show_error(self.retry_service(cx), cx);
         show_error(self.limit_unattended_log(cx), cx);
         show_error(self.marks.take_error(), cx);
         show_error(self.poll_job(cx), cx);
+        self.count_errors();
         self.report_exits(cx);
         self.report_problems(cx);
     }
@@ -427,13 +437,16 @@ impl LogView {
 
 impl SessionHooks for LogView {
     fn resize(&mut self, size: Size) {
-        self.body_top = super::tab_bar_height(size);
+        self.body_top = super::tab_bar_height(size, self.companion.is_some());
         (self.body_size, self.nav.height) = (size, size.rows.saturating_sub(2 * self.body_top));
     }
 
     fn focus_changed(&mut self, focus: Focus) {
         if let Some(follower) = &mut self.follower {
             follower.is_focused = focus == Focus::Focused;
+        }
+        if let Some(companion) = &mut self.companion {
+            companion.is_focused = focus == Focus::Focused;
         }
     }
 

@@ -1,6 +1,7 @@
 //! The proxy pane: flows, routes, endpoints, connections and errors of a proxy engine.
 
 mod actions;
+mod backend;
 mod cache;
 mod client;
 mod conditions;
@@ -130,6 +131,7 @@ impl Reporter {
 
 struct ProxyView {
     fronts: Fronts,
+    backend: backend::BackendLookup,
     handle: EngineGuard<ProxyEngine>,
     runtime: tokio::runtime::Handle,
     session: SessionOptions,
@@ -218,6 +220,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let sockets = context.session.sockets.as_ref().map(|dir| dir.join("proxy"));
     let mut view = ProxyView {
         fronts: context.fronts,
+        backend: backend::BackendLookup::new(context.fronts, Arc::clone(&context.wake)),
         _control: sockets.and_then(|dir| listen_for_control(context, &dir, name, &handle, &store)),
         _console: service,
         handle,

@@ -6,7 +6,7 @@ use qd_core::{Handle, Timestamp};
 use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
 use qd_kit::{
     ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Refused, Row, RowSource, Tab, View,
-    field, format, line,
+    field, format, line, verbs::SelectedService,
 };
 use qd_proxy::{
     CacheCommand, ConnProtocol, RouteView, Snapshot,
@@ -142,7 +142,12 @@ impl View for ProxyView {
         Ok(())
     }
 
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        self.backend.selected_service(cx)
+    }
+
     fn update(&mut self, cx: &mut Context) {
+        self.backend.update(cx);
         let snapshot = self.handle.snapshot();
         self.flows.update(cx);
         self.reports.try_iter().for_each(|result| cx.report(result));

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use qd_core::Wake;
 use qd_diagnosis_store::ConditionReporter;
 use qd_flows::FlowStore;
+use qd_services::Services;
 use qd_services_view::DiagnosedServices;
 use qd_traffic::{Control, Event, MonitorConfig, ServiceStatus, Status, Watch};
 
@@ -20,6 +21,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 struct FeedState {
     /// The latest status or the monitor's error, until the pane takes it.
     unread: Option<Result<Status, String>>,
+    /// The services that the host engine knew at the latest status.
+    diagnosed: Option<Arc<Services>>,
     watch_id: u64,
     /// The watched service's requests and calls.
     stores: Option<[FlowStore; 2]>,
@@ -53,7 +56,9 @@ impl Feed {
                     Event::Status(mut status) => {
                         redact_status(&mut status);
                         reporter.report(status.services.iter().filter_map(ServiceStatus::condition));
-                        status.add_problems(host.and_then(|host| (host.latest)()).as_ref());
+                        let diagnosed = host.and_then(|host| (host.latest)());
+                        status.add_problems(diagnosed.as_ref());
+                        shared.lock().diagnosed = diagnosed.map(Arc::new);
                         publish(Ok(status));
                     }
                     Event::Request(id, request) => {
@@ -88,7 +93,16 @@ impl Feed {
             self.kept_alive = Instant::now();
             let _has_failed = self.controls.send(Control::KeepAlive);
         }
+        self.take()
+    }
+
+    /// Returns what is new, without keeping the probe attached.
+    pub(super) fn take(&self) -> Option<Result<Status, String>> {
         self.state.lock().unread.take()
+    }
+
+    pub(super) fn diagnosed(&self) -> Option<Arc<Services>> {
+        self.state.lock().diagnosed.clone()
     }
 
     pub(super) fn watch(&self, watch: Watch, stores: Option<[FlowStore; 2]>) {

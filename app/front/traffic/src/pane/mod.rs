@@ -3,6 +3,7 @@
 mod actions;
 mod feed;
 mod list;
+mod routes;
 mod rows;
 mod view;
 
@@ -115,6 +116,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let idle = idle.ok().filter(|idle| *idle >= MIN_IDLE_TIMEOUT);
     let (mut config, mut spec) = (crate::monitor_config(source), spec.clone());
     config.idle_timeout = Some(idle.ok_or("invalid `idle` option: expected a duration of at least 3s")?);
+    if routes::is_requested(&spec) {
+        return routes::open(context, &spec, config);
+    }
     let (filter, service) = (spec.args.remove("filter").unwrap_or_default(), option(&spec, "service"));
     if service.is_none() && option(&spec, "view").is_some() {
         return Err("the `view` option needs the option `service`".into());

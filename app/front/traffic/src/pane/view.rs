@@ -7,6 +7,8 @@ use qd_kit::{
     ActionSpec, Chart, Choice, Detail, FilterPrompt, Form, InputError, Line, Row, RowSource, Tab, Unit, View,
     format::{filter_value, grouped, plural},
     line,
+    service::ServiceRef,
+    verbs::{SelectedService, ServiceVerb},
 };
 use qd_os::text::escape_line;
 use qd_traffic::{ServiceStatus, Source};
@@ -149,6 +151,20 @@ impl View for TrafficView {
         if is_busy && cx.tab() <= ERRORS {
             cx.redraw_in(LIST_REDRAW_INTERVAL);
         }
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        // A cluster has no process of its own.
+        let is_cluster = matches!(cx.selected(), Some(Item::Cluster(_)));
+        let ServiceStatus { info, is_stopped, .. } = self.current(cx).filter(|_| !is_cluster)?;
+        let selected = if let Some(entity) = &info.entity {
+            let main = info.pid.zip(info.start_ticks).filter(|_| !is_stopped);
+            qd_services_view::selection(entity, &info.name, main)
+        } else {
+            let port = info.addresses.first()?.port();
+            SelectedService::new(ServiceRef::Local(format!("port {port}"))).read_only(Some("its process is unknown"))
+        };
+        Some(selected.with_own_key(ServiceVerb::Why, "W"))
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {

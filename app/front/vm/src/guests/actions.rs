@@ -6,6 +6,7 @@ use qd_kit::{ActionSpec, Confirm, View};
 use qd_mux::{OnExit, PaneSpec};
 use qd_os::text::escape_line;
 use qd_pane::{
+    change::Change as RecordedChange,
     choice::cover,
     view::{new_tab, pane_spec},
 };
@@ -139,8 +140,13 @@ impl GuestsView {
                 let (sources, wake, name) = (self.sources.clone(), Arc::clone(&self.wake), escape_line(&guest.name));
                 cx.info(format!("{} {name}\u{2026}", escape_line(&change.verb())));
                 let (sender, outcome) = mpsc::channel();
+                let (changes, verb) = (self.changes.clone(), escape_line(&change.verb()));
+                let word = verb.split(' ').next().unwrap_or_default();
+                let record = RecordedChange::new(&name, word, format!("{verb} the guest {name}"));
                 let work = move || {
-                    let _pane_has_closed = sender.send(match sources.perform(&guest, &change) {
+                    let result = sources.perform(&guest, &change);
+                    changes.record(&record, &result);
+                    let _pane_has_closed = sender.send(match result {
                         Ok(()) => Ok(format!("{name}: {}", escape_line(&change.outcome()))),
                         Err(error) => Err(escape_line(&describe::failure(&change.verb(), &guest.name, &error))),
                     });

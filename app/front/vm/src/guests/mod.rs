@@ -4,6 +4,7 @@ mod actions;
 pub(crate) mod describe;
 mod feed;
 mod forms;
+mod output;
 pub(crate) mod own;
 mod view;
 pub(crate) mod worker;
@@ -18,6 +19,7 @@ use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
 use qd_pane::{
     Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    change::ChangeLog,
     choice::{Chooser, Target, TargetFinder, test_root},
     view::refused,
 };
@@ -25,6 +27,7 @@ use qd_vm_external::Guest;
 use qd_vm_host::vm::EngineChoice;
 
 use feed::{Feed, Sources};
+pub(crate) use view::guest_service;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("guests", "this machine's QEMU, libvirt and Firecracker guests", open);
@@ -80,6 +83,9 @@ struct GuestsView {
     /// The messages of operations that have not ended.
     pending: Vec<mpsc::Receiver<Result<String, String>>>,
     relay: Option<worker::ConsoleRelay>,
+    /// The output of the one guest that the pane shows, if its options name one.
+    tail: Option<output::ConsoleTail>,
+    changes: ChangeLog,
     wake: Wake,
 }
 
@@ -104,6 +110,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         image_search: None,
         pending: Vec::new(),
         relay: None,
+        tail: qd_pane::option(spec, "console").map(output::ConsoleTail::new),
+        changes: ChangeLog::new(context),
         wake: Arc::clone(&context.wake),
     };
     view.find_images().map_err(Refused)?;
@@ -136,12 +144,27 @@ impl GuestsView {
         guests.chain(self.images.iter().cloned().map(Item::Target))
     }
 
+    /// Returns the guest whose output replaces the list. Several with the name are listed instead.
+    fn followed_guest(&self) -> Option<&Arc<Guest>> {
+        match &self.guests[..] {
+            [only] if self.tail.is_some() => Some(only),
+            _ => None,
+        }
+    }
+
     fn collect_results(&mut self, cx: &mut Context) {
         if let Some((at, inventory)) = self.feed.take() {
             self.guests = inventory.guests.into_iter().map(Arc::new).collect();
             (self.warnings, self.is_restricted, self.scanned_at) =
                 (inventory.warnings, inventory.is_restricted, Some(at));
+            if let Some(tail) = &mut self.tail {
+                self.guests.retain(|guest| guest.is_named(&tail.name));
+                if let [guest] = &self.guests[..] {
+                    tail.refresh(Arc::clone(guest), self.sources.sockets.clone(), Arc::clone(&self.wake));
+                }
+            }
         }
+        self.tail.iter_mut().for_each(output::ConsoleTail::poll);
         if let Some((images, engine)) = self.image_search.as_ref().and_then(BlockingCall::try_take) {
             (self.images, self.engine, self.image_search) = (images, engine, None);
         }
@@ -166,6 +189,13 @@ impl GuestsView {
 }
 
 impl SessionHooks for GuestsView {
+    /// Keeps the summary of a folded pane current.
+    fn poll_events(&mut self, cx: &mut Context) {
+        if self.tail.is_some() {
+            self.collect_results(cx);
+        }
+    }
+
     fn is_restricted(&self) -> bool {
         self.is_restricted
     }

@@ -25,6 +25,12 @@ pub(crate) fn read(dir: &Path, name: &str) -> Guest {
     Guest::from_own_state(name, &view)
 }
 
+/// Reads the last lines of a VM's console.
+pub(crate) fn output(dir: &Path, name: &str) -> Result<String, Error> {
+    let response = request(&names::socket(dir, name), "GET", "/qd/output", None, STATE_TIMEOUT)?;
+    Ok(response.as_str().unwrap_or_default().to_owned())
+}
+
 /// Lists the VMs, with their CPU use since an earlier list.
 pub(crate) fn list(dir: &Path, earlier: &[Guest]) -> Vec<Guest> {
     let cpu_percent = |now: &Guest| {

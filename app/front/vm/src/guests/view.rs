@@ -5,12 +5,14 @@ use std::time::Duration;
 use qd_core::filter::FieldType::{self, Bytes, Keyword, Number, Text};
 use qd_kit::{
     ActionSpec, Canvas, Column, Detail, Form, Line, Row, Tab, TableAreas, View, field, format, indent, line, row_at,
+    service::ServiceRef,
+    verbs::{SelectedService, ServiceVerb},
 };
 use qd_os::text::escape_line;
 use qd_pane::choice::RUNNING;
 use qd_tty::Rect;
 use qd_ui::Role;
-use qd_vm_external::{Guest, State};
+use qd_vm_external::{Guest, Operation, State};
 
 use super::{
     Context, EngineNotice, GuestsView, Item,
@@ -75,6 +77,18 @@ fn guest_row(row: Row<Item>, guest: &Guest) -> Row<Item> {
         }))
 }
 
+/// Returns the selection of a guest for the verbs of services. Its files are its own, not this machine's.
+pub(crate) fn guest_service(id: &str, name: &str) -> SelectedService {
+    let selected = SelectedService::new(ServiceRef::Local(format!("guest:{id}"))).with_name(name);
+    let verbs = [
+        ServiceVerb::Files,
+        ServiceVerb::Edit,
+        ServiceVerb::Test,
+        ServiceVerb::Reload,
+    ];
+    verbs.into_iter().fold(selected, SelectedService::without)
+}
+
 fn fields(item: &Item, engine: &EngineNotice) -> Vec<(&'static str, String)> {
     match item {
         Item::Guest(guest) => describe::fields(guest),
@@ -126,6 +140,9 @@ impl View for GuestsView {
     const KIND: &'static str = "guests";
 
     fn title(&self, _: &Context) -> String {
+        if let Some(tail) = &self.tail {
+            return format!("console \u{25b8} {}", escape_line(&tail.name));
+        }
         if self.chooser.is_some() {
             "vm \u{25b8} choose a guest"
         } else {
@@ -154,6 +171,39 @@ impl View for GuestsView {
     fn update(&mut self, cx: &mut Context) {
         cx.redraw_in(STALE_AGE + Duration::from_secs(1));
         self.collect_results(cx);
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        let guest = actions::selected_guest(cx)?;
+        let mut selected = guest_service(&guest.id, &guest.name).with_own_key(ServiceVerb::Logs, "l");
+        if guest.console_log.is_none() && guest.manager_log.is_none() {
+            selected = selected.without(ServiceVerb::Logs);
+        }
+        let restarts = [
+            ("U", Operation::Start),
+            ("B", Operation::Reboot),
+            ("R", Operation::Reset),
+        ];
+        let possible = restarts
+            .into_iter()
+            .find(|(_, operation)| guest.refusal(*operation).is_none());
+        selected = match possible {
+            Some((key, _)) => selected.with_own_key(ServiceVerb::Restart, key),
+            None => selected.without(ServiceVerb::Restart),
+        };
+        let is_copy = self.sources.root.is_some() && self.sources.root != qd_pane::choice::test_root();
+        Some(selected.disabled(is_copy.then_some("the option `below` shows another machine")))
+    }
+
+    fn status(&self, _: &Context) -> String {
+        match self.followed_guest() {
+            Some(guest) if describe::problem(guest).is_some() => format!("\u{2717} {}", guest.status()),
+            Some(guest) => format!("{} \u{b7} read-only", guest.status()),
+            None if self.tail.is_some() && self.guests.is_empty() && self.scanned_at.is_some() => {
+                "not found".to_owned()
+            }
+            None => String::new(),
+        }
     }
 
     fn rows(&self, _: usize) -> Vec<Row<Item>> {
@@ -187,6 +237,9 @@ impl View for GuestsView {
     }
 
     fn empty_text(&self, _: usize) -> String {
+        if let Some(tail) = self.tail.as_ref().filter(|_| self.scanned_at.is_some()) {
+            return format!("guest `{}` not found", escape_line(&tail.name));
+        }
         if self.scanned_at.is_some() && self.chooser.is_none() {
             "`qd vm demo` boots a guest that needs no files"
         } else {
@@ -219,6 +272,10 @@ impl View for GuestsView {
     fn draw_around_table(&self, canvas: &mut Canvas<'_>, mut area: Rect, cx: &Context) -> Option<TableAreas> {
         if cx.is_detail_open() {
             return None;
+        }
+        if let Some((tail, guest)) = self.tail.as_ref().zip(self.followed_guest()) {
+            tail.draw(canvas, area, guest);
+            return Some(TableAreas::new(Rect::default(), Rect::default()));
         }
         let mut top = indent(Rect { h: area.h / 3, ..area }, 1);
         for (text, role) in self.headlines() {
@@ -264,10 +321,13 @@ impl View for GuestsView {
                 Role::TextWarn,
             )
         };
-        Vec::from_iter(self.is_restricted.then(hidden))
+        Vec::from_iter((self.is_restricted && self.tail.is_none()).then(hidden))
     }
 
     fn summary(&self, _: &Context) -> Option<Line> {
+        if self.tail.is_some() && self.scanned_at.is_some() {
+            return None;
+        }
         let mut counts = std::collections::BTreeMap::new();
         self.guests
             .iter()

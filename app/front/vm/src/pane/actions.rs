@@ -1,7 +1,7 @@
 //! The operations on machines and snapshots.
 
 use qd_kit::{ActionSpec, Confirm};
-use qd_pane::Refused;
+use qd_pane::{Refused, change::Change};
 use qd_vm_host::{Command, LifecycleState, VmAction, snapshots::SnapshotInfo};
 
 use super::{CONSOLE, Context, MACHINES, SNAPSHOTS, VmView, form};
@@ -205,6 +205,29 @@ impl VmView {
         cx.confirm(confirm, action);
         Ok(())
     }
+}
+
+/// Returns the record of a command that changes an existing machine.
+pub(super) fn change_of(command: &Command) -> Option<Change> {
+    let (id, verb) = match command {
+        Command::Tell(id, VmAction::Pause) => (id, "pause"),
+        Command::Tell(id, VmAction::Resume) => (id, "resume"),
+        Command::Tell(id, VmAction::CtrlAltDel) => (id, "reboot"),
+        Command::Tell(id, VmAction::Stop) => (id, "stop"),
+        Command::Tell(id, VmAction::Kill) => (id, "kill"),
+        Command::Tell(id, VmAction::Restart) => (id, "restart"),
+        Command::Tell(id, VmAction::Remove) => (id, "remove"),
+        Command::Replace(id, _) => (id, "reconfigure"),
+        Command::Restore(snapshot) => {
+            return Some(Change::new(
+                snapshot,
+                "restore",
+                format!("restore the snapshot {snapshot}"),
+            ));
+        }
+        _ => return None,
+    };
+    Some(Change::new(id, verb, format!("{verb} the guest {id}")))
 }
 
 fn show_panel(panel: usize, selected: Option<&String>, cx: &mut Context) {

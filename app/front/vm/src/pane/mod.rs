@@ -102,6 +102,8 @@ struct PendingCommand {
     reply: PendingReply<Reply>,
     /// Whether the reply is the name of a machine to show, and not a message.
     names_machine: bool,
+    /// The record for when it has ended, if the user has changed a machine.
+    change: Option<qd_pane::change::Change>,
 }
 
 struct VmView {
@@ -115,6 +117,7 @@ struct VmView {
     /// The settings of the machines that the form can edit.
     configs: BTreeMap<String, QuickConfig>,
     pending: Vec<PendingCommand>,
+    changes: qd_pane::change::ChangeLog,
     preparation: Option<Preparation>,
     reporter: ConditionReporter,
     refreshed_at: Option<Instant>,
@@ -186,6 +189,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         current,
         starts_when_shown: initial.starts_when_shown,
         pending: Vec::new(),
+        changes: qd_pane::change::ChangeLog::new(context),
         preparation: None,
         reporter: ConditionReporter::default(),
         refreshed_at: None,
@@ -208,7 +212,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     }
     context.publish(&*view.handle);
     // The console has no `view` or `filter` option, and a stray one must not cost a guest during an upgrade.
-    let pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    let mut pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    pane.cx.set_verb_support(context.verb_support());
     Ok(Box::new(pane))
 }
 
@@ -273,7 +278,11 @@ impl VmView {
         self.report_problems();
         for mut command in std::mem::take(&mut self.pending) {
             let reply = command.reply.try_take();
-            match reply.map(|reply| reply.unwrap_or_else(|e| Err(e.to_string()))) {
+            let reply = reply.map(|reply| reply.unwrap_or_else(|e| Err(e.to_string())));
+            if let Some((change, result)) = command.change.as_ref().zip(reply.as_ref()) {
+                self.changes.record(change, result);
+            }
+            match reply {
                 None => self.pending.push(command),
                 Some(Ok(name)) if command.names_machine => {
                     (self.current, self.starts_when_shown, self.returns_to_console) = (name, false, true);
@@ -304,8 +313,13 @@ impl VmView {
             command,
             Command::Create(_) | Command::Replace(..) | Command::Clone(_) | Command::Restore(_)
         );
+        let change = actions::change_of(&command);
         let reply = self.handle.request(command)?;
-        self.pending.push(PendingCommand { reply, names_machine });
+        self.pending.push(PendingCommand {
+            reply,
+            names_machine,
+            change,
+        });
         Ok(())
     }
 

@@ -1,7 +1,10 @@
 //! The pane's tabs, rows and details.
 
 use qd_core::{Bytes, Handle, filter::FieldType};
-use qd_kit::{ActionSpec, Canvas, Column, Cursor, Detail, Focus, Form, Row, Scroll, Tab, View, field, format, line};
+use qd_kit::{
+    ActionSpec, Canvas, Column, Cursor, Detail, Focus, Form, Row, Scroll, Tab, View, field, format, line,
+    verbs::{SelectedService, ServiceVerb},
+};
 use qd_mux::Mode;
 use qd_tty::{InputEvent, Key, Rect};
 use qd_ui::Role;
@@ -137,6 +140,12 @@ impl View for VmView {
                 cx.redraw_in(next);
             }
         }
+    }
+
+    fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
+        let id = Some(self.target(cx)).filter(|id| cx.tab() != SNAPSHOTS && self.consoles.contains_key(*id))?;
+        let selected = crate::guests::guest_service(&format!("qd:{id}"), id).without(ServiceVerb::Logs);
+        Some(selected.with_own_key(ServiceVerb::Restart, "r"))
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {

@@ -4,6 +4,7 @@ use qd_core::Bytes;
 use qd_redis_rules::{Fault, MemoryState, MemoryUsage, SaveStep};
 
 use super::{
+    RAISE_LIMIT_ADVICE,
     clients::client_name,
     counted,
     node::{Effect, NodeRules},
@@ -134,7 +135,7 @@ impl NodeRules<'_> {
             Bytes(usage.limit)
         );
         let mut raise = format!(
-            "raise the limit with {}, or see what fills it with `prefixes`",
+            "{RAISE_LIMIT_ADVICE} with {}, or see what fills it with `prefixes`",
             self.command("config set maxmemory SIZE")
         );
         if let Some(bytes) = usage.client_bytes {

@@ -49,6 +49,9 @@ fn redis_cli(node: &Address, words: &str) -> String {
     }
 }
 
+/// The start of the repair of every problem that a higher `maxmemory` solves.
+pub const RAISE_LIMIT_ADVICE: &str = "raise the limit";
+
 /// Returns a command for a repair, in backticks.
 fn command(node: &Address, words: &str) -> String {
     format!("`qd kv redis {} {words}`", qd_os::text::shell_quote(&node.to_string()))

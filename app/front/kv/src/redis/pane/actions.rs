@@ -37,6 +37,7 @@ pub(super) enum Action {
     DeleteKey(Vec<u8>),
     DeleteMatching(Vec<u8>),
     ChangeNode(Address, NodeChange),
+    RaiseMemory(Address),
     Apply(Arc<Plan>),
 }
 
@@ -116,6 +117,14 @@ impl RedisView {
         let prompt = |keys, label, input| spec(keys, label, Action::Prompt(input));
         let selected = |name| tables::get_bytes(cx.selected()?, name);
         let (mut all, mut changes) = (Vec::new(), self.node_changes(cx).unwrap_or_default());
+        if tab == NODES && self.needs_login() {
+            let user = self.attachment.client.config().login.user.clone();
+            all.push(prompt("Enter", "enter the password\u{2026}", Input::Password(user)).hint("log in"));
+        }
+        let full_node = self.full_node();
+        if let Some(node) = full_node.clone() {
+            changes.push(spec("R", "raise maxmemory\u{2026}", Action::RaiseMemory(node)).hint("raise maxmemory"));
+        }
         if tab == KEYS {
             all.push(prompt("/", "filter all keys by a pattern\u{2026}", Input::Pattern).hint("pattern"));
             changes.push(prompt("+", "create a key\u{2026}", Input::NewKey).hint("new key"));
@@ -180,6 +189,8 @@ impl RedisView {
             spec("T", "connect with TLS\u{2026}", Action::ConfigureTls),
             if is_writable {
                 spec("W", "make the pane read-only", Action::SetWrites(Writes::Off))
+            } else if full_node.is_some() {
+                spec("W", "enable writes", Action::AskForWrites).hint("enable writes")
             } else {
                 spec("W", "enable writes", Action::AskForWrites)
             },
@@ -228,13 +239,25 @@ impl RedisView {
             Action::DeleteKey(key) => self.plan_key(key, KeyChange::Delete, cx),
             Action::DeleteMatching(pattern) => self.plan(cx, move |client, db| client.plan_deletion(db, &pattern)),
             Action::ChangeNode(node, change) => self.plan(cx, move |client, _| client.plan_node(&node, &change)),
+            Action::RaiseMemory(node) => {
+                let service = self.service.clone().filter(|_| node == self.status.seed);
+                self.plan(cx, move |client, _| {
+                    let bounds = service.map(|service| service.read_memory_bounds());
+                    client.plan_memory_raise(&node, bounds.unwrap_or_default())
+                });
+            }
             Action::Apply(_) if self.change.is_pending() => {
                 return Err(Error::Invalid("the last change is still running".into()));
             }
             Action::Apply(plan) => {
-                self.change = self.attachment.request(move |client| match client.apply(&plan) {
-                    Ok(()) => Ok(format!("done: {}", plan.description)),
-                    Err(error) => Err(Error::Invalid(format!("cannot {}: {error}", plan.description))),
+                let (changes, change) = (self.changes.clone(), self.change_record(&plan));
+                self.change = self.attachment.request(move |client| {
+                    let result = client.apply(&plan);
+                    changes.record(&change, &result);
+                    match result {
+                        Ok(()) => Ok(format!("done: {}", plan.description)),
+                        Err(error) => Err(Error::Invalid(format!("cannot {}: {error}", plan.description))),
+                    }
                 });
             }
         }

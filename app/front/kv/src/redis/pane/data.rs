@@ -119,23 +119,19 @@ impl RedisView {
         })
     }
 
-    pub(super) fn load(&mut self, cx: &mut Context<Self>) {
+    pub(super) fn receive_status(&mut self) {
         if !Arc::ptr_eq(&self.status, &self.attachment.client.status()) {
             self.show_status();
         }
+    }
+
+    pub(super) fn load(&mut self, cx: &mut Context<Self>) {
+        self.receive_status();
         if self.status.nodes.is_empty() {
             return;
         }
-        let needs_login = self
-            .status
-            .nodes
-            .iter()
-            .any(|node| node.error().is_some_and(Error::is_login));
-        if needs_login
-            && !self.has_asked_login
-            && !cx.has_dialog()
-            && self.verdict.can_write != qd_kv_view::CanWrite::Yes
-        {
+        let may_prompt = self.prompts_for_login && !self.has_asked_login && !cx.has_dialog();
+        if may_prompt && self.needs_login() {
             self.has_asked_login = true;
             self.prompt(Input::Password(self.attachment.client.config().login.user.clone()), cx);
         }
@@ -185,7 +181,7 @@ impl RedisView {
         // A question must not replace a prompt into which the user types.
         match (!cx.has_dialog()).then(|| self.loaded.plan.take()).flatten() {
             Some(Ok(plan)) => {
-                let question = Confirm::new(format!("{}?", plan.description));
+                let question = Confirm::new(super::repair::question(&plan));
                 let question = plan
                     .confirmation
                     .iter()

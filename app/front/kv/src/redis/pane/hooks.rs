@@ -45,6 +45,13 @@ fn argument_areas(pane: &ResourcePane<RedisView>) -> Vec<Rect> {
 }
 
 impl SessionHooks for RedisView {
+    /// Keeps the summary of a folded pane current.
+    fn poll_events(&mut self, cx: &mut Context<Self>) {
+        if cx.is_compact() {
+            self.receive_status();
+        }
+    }
+
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
         let rows = near_selection(cx.rows(), cx.selected_index()).iter();
         let keys = rows.flat_map(|row| ["key", "prefix", "object"].map(|field| tables::get_bytes(&row.item, field)));

@@ -5,25 +5,27 @@ mod background;
 mod data;
 mod hooks;
 mod overview;
+mod repair;
 
 use std::{path::PathBuf, sync::Arc};
 
 use qd_kit::{
     ActionSpec, Canvas, Context, Detail, Field, FieldKind, Form, InputError, Line, Row, Tab, TableAreas, View, field,
-    format, line,
+    format, line, verbs::SelectedService,
 };
 use qd_kv_redis::{
     Activity, Address, Config, Content, EARLIER_ERRORS_RULE, Entry, Error, Report, Status, prefix_pattern,
 };
 use qd_kv_view::{Verdict, Writes};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneTemplate, Refused, base_dir, option, view::refused};
+use qd_pane::{OpenContext, Pane, PaneTemplate, Refused, base_dir, change::ChangeLog, option, view::refused};
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 use serde_json::Value;
 
 use super::{PROGRAM, describe, tables};
 use crate::{
+    local::{self, LocalService},
     pane::value::{key_text, parse_key, render},
     recording, verdict,
 };
@@ -131,6 +133,10 @@ struct RedisView {
     delimiter: u8,
     base_dir: PathBuf,
     has_asked_login: bool,
+    /// Whether the password prompt opens by itself. Otherwise it would keep a service's tab from replacing the pane.
+    prompts_for_login: bool,
+    service: Option<LocalService>,
+    changes: ChangeLog,
     /// Whether the user has asked for values to be recorded.
     records_values: bool,
     /// The column of the slow log that has the commands.
@@ -145,8 +151,12 @@ pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     if config.login.password.is_some() {
         return Err("`redis` must not contain a password: the pane asks for it, or set `password-file`".into());
     }
-    let config =
-        super::configure(config, &|name| option(spec, name).map(str::to_owned), &base_dir(spec)).map_err(refused)?;
+    let is_anonymous = local::is_anonymous(spec)?;
+    let value = |name: &str| match name {
+        "anonymous" => is_anonymous.then(|| "true".to_owned()),
+        _ => option(spec, name).map(str::to_owned),
+    };
+    let config = super::configure(config, &value, &base_dir(spec)).map_err(refused)?;
     let &[delimiter] = option(spec, "delimiter").unwrap_or(":").as_bytes() else {
         return Err("invalid `delimiter` value: expected one character, such as / or :".into());
     };
@@ -184,6 +194,9 @@ pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
         delimiter,
         base_dir: base_dir(spec),
         has_asked_login: false,
+        prompts_for_login: !is_anonymous,
+        service: LocalService::from_spec(spec)?,
+        changes: ChangeLog::new(context),
         records_values,
         command_column: 0,
     };
@@ -226,6 +239,7 @@ impl RedisView {
     fn head(&self, rows: u16) -> Verdict {
         let mut head = self.verdict.clone();
         head.problems.retain(|problem| problem.rule != EARLIER_ERRORS_RULE);
+        self.offer_keys(&mut head);
         if rows < MIN_ROWS_FOR_ALL_REPAIRS {
             head.problems
                 .iter_mut()
@@ -233,6 +247,26 @@ impl RedisView {
                 .for_each(|problem| problem.repair.clear());
         }
         head
+    }
+
+    /// Returns whether the first tab leaves out its table, which in a compact pane is worth its rows only for several nodes.
+    fn hides_nodes(&self, cx: &Context<Self>) -> bool {
+        cx.is_compact() && self.status.nodes.len() <= 1
+    }
+
+    fn needs_login(&self) -> bool {
+        let mut errors = self.status.nodes.iter().filter_map(qd_kv_redis::Node::error);
+        errors.any(Error::is_login) && self.verdict.can_write != qd_kv_view::CanWrite::Yes
+    }
+
+    /// Returns the memory of the primaries, such as `12 MiB of 256 MiB`.
+    fn memory_text(&self) -> Option<String> {
+        let used = qd_core::Bytes(background::total(&self.status, |node| node.memory_bytes)?);
+        let limit = background::total(&self.status, |node| node.maxmemory_bytes.filter(|bytes| *bytes > 0));
+        Some(limit.map_or_else(
+            || used.to_string(),
+            |limit| format!("{used} of {}", qd_core::Bytes(limit)),
+        ))
     }
 
     fn selected_value(&self, cx: &Context<Self>) -> Option<&Result<Option<Entry>, Error>> {
@@ -285,6 +319,15 @@ impl View for RedisView {
 
     fn update(&mut self, cx: &mut Context<Self>) {
         self.load(cx);
+    }
+
+    fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
+        // The other nodes of a deployment are other services, or on other machines.
+        let is_other_node = self
+            .selected_node(cx)
+            .is_some_and(|node| node.address != self.status.seed);
+        let service = self.service.as_ref().filter(|_| !is_other_node)?;
+        Some(service.selection())
     }
 
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
@@ -365,11 +408,22 @@ impl View for RedisView {
         Some(self.versions[cx.tab()] + self.value_version)
     }
 
-    fn status(&self, _: &Context<Self>) -> String {
-        verdict::label(&self.verdict).to_owned()
+    fn status(&self, cx: &Context<Self>) -> String {
+        if !cx.is_compact() {
+            return verdict::label(&self.verdict).to_owned();
+        } else if self.needs_login() {
+            return "needs a login".to_owned();
+        }
+        let mut parts = vec![verdict::marked_label(&self.verdict)];
+        parts.extend(self.memory_text());
+        parts.extend(self.attachment.client.allows_writes().then(|| "writes on".to_owned()));
+        parts.join(" \u{b7} ")
     }
 
     fn summary(&self, cx: &Context<Self>) -> Option<Line> {
+        if cx.is_compact() && cx.tab() == NODES {
+            return None;
+        }
         let (mut parts, mut role) = (Vec::new(), Role::TextDim);
         if let Some(state) = self.scan_of(cx.tab()).map(|scan| scan.lock()) {
             parts
@@ -404,6 +458,17 @@ impl View for RedisView {
     }
 
     fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
+        if cx.tab() == NODES && !cx.is_detail_open() && self.hides_nodes(cx) {
+            let has_keys = self.status.nodes.iter().any(|node| node.keys.is_some());
+            let lists = |size| overview::compact_lines(&self.activity, self.loaded.sample.as_ref(), size);
+            let lines = |size| if has_keys { lists(size) } else { Vec::new() };
+            return Some(verdict::draw_compact(
+                canvas,
+                area,
+                (PROGRAM, &self.head(area.h)),
+                &lines,
+            ));
+        }
         let overview = |size: Size| {
             let Some(node) = self.selected_node(cx).filter(|_| self.status.mode.is_some()) else {
                 return Vec::new();

@@ -249,6 +249,26 @@ fn prefixes(sample: Option<&Result<KeySample, Error>>) -> List {
     list
 }
 
+/// Returns the largest prefixes, and the other lists as far as whole rows of them fit.
+pub(super) fn compact_lines(activity: &Activity, sample: Option<&Result<KeySample, Error>>, size: Size) -> Vec<Line> {
+    /// The largest few explain the memory. More would crowd out the errors.
+    const MAX_ROWS: usize = 4;
+    let width = usize::from(size.cols).min(MAX_LIST_WIDTH);
+    let others = [errors(activity), slow_commands(activity), busiest_commands(activity)];
+    let others = others.into_iter().filter(|list| !list.rows.is_empty());
+    let mut lines = Vec::new();
+    for list in std::iter::once(prefixes(sample)).chain(others) {
+        match usize::from(size.rows).saturating_sub(lines.len()) {
+            0 => break,
+            // A single row goes to the largest prefix instead of its heading.
+            1 if lines.is_empty() => lines.extend(list.lines(width, 1).into_iter().skip(1)),
+            1 => break,
+            free => lines.extend(list.lines(width, MAX_ROWS.min(free - 1))),
+        }
+    }
+    lines
+}
+
 /// Returns the lists in one or two columns, each with as many rows as fit. The first line is empty.
 pub(super) fn lines(activity: &Activity, sample: Option<&Result<KeySample, Error>>, size: Size) -> Vec<Line> {
     let lists = [
