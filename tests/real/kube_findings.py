@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks `qd kube findings`, the Problems tab and kubectl's spellings on a real control plane with its controllers.
+"""Checks `qd kube findings`, the Problems tab, a workload's tab and kubectl's spellings on a real control plane with its controllers.
 
 The script plays the kubelets: it writes their statuses and events, and serves their logs.
 """
@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, urlparse
 
 import kubelib
 from containerlib import QD, Checks, run
-from kubefaultslib import SCENARIOS, SETUP, service, workload
+from kubefaultslib import SCENARIOS, SETUP, item, service, workload
 from kubelib import Cluster, Object
 from session import Session, until
 
@@ -125,6 +125,8 @@ def run_pods(cluster: Cluster) -> None:
             continue
         image = pod["spec"]["containers"][0]["image"]
         behaviour = image.split("/")[1].split(":")[0]
+        if behaviour == "stuck":
+            behaviour = "ok" if "kubectl.kubernetes.io/restartedAt" in pod["metadata"].get("annotations", {}) else "crash"
         ended = {"exitCode": 1, "reason": "Error", "startedAt": ago(22), "finishedAt": ago(20)}
         back_off = {"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 2m40s restarting failed container=app"}}
         container: Object = {
@@ -338,6 +340,69 @@ def check_pane(cluster: Cluster) -> None:
         shows("a shortened headline keeps its service and cause", r"big … .*the largest node has 4 ")
 
 
+def stage_shop(cluster: Cluster) -> None:
+    """Creates an Ingress before `front`, which calls `orders`, which calls `db`. That crashes until it is restarted."""
+    backend = {"service": {"name": "front", "port": {"number": 80}}}
+    secret = {"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "token", "key": "token"}}}
+    objects = [
+        item("v1", "ConfigMap", "orders-settings", data={"DB_HOST": "db"}), item("v1", "Secret", "token", stringData={"token": PASSWORD}),
+        item("networking.k8s.io/v1", "Ingress", "site", spec={"defaultBackend": backend}),
+        workload("front", "ok", replicas=2, container={"env": [{"name": "ORDERS_URL", "value": "http://orders"}]}),
+        workload("orders", "ok", container={"envFrom": [{"configMapRef": {"name": "orders-settings"}}], "env": [secret]}),
+        # No kubelet confirms that a pod has stopped.
+        workload("db", "stuck", terminationGracePeriodSeconds=0), workload("unrelated", "ok"),
+        service("front", "front"), service("orders", "orders"), service("db", "db", 5432),
+    ]
+    cluster.namespace("shop")
+    cluster.create({**it, "metadata": {**it["metadata"], "namespace": "shop"}} for it in objects)
+
+    def has_started() -> bool:
+        run_pods(cluster)
+        return sum("containerStatuses" in pod["status"] for pod in cluster.call("GET", "/api/v1/namespaces/shop/pods")["items"]) == 5
+
+    checks.check("the shop's pods have started", until(has_started))
+
+
+def check_workload_tab(cluster: Cluster) -> None:
+    def shows(what: str, pattern: str) -> None:
+        checks.check(what, session.wait(pattern))
+
+    def generation() -> int:
+        return cluster.call("GET", "/apis/apps/v1/namespaces/shop/deployments/db")["metadata"]["generation"]
+
+    def records(event: str) -> list[str]:
+        return run(QD, "--session", session.name, "records", "--filter", f"event:{event}").stdout.splitlines()
+
+    def has_recovered() -> bool:
+        run_pods(cluster)
+        return "recovered: 1 of 1 pods of deployment/db are ready" in session.screen()
+
+    stage_shop(cluster)
+    with Session() as session:
+        session.type(f"qd kube -n shop --read-only --kubeconfig {cluster.admin}")
+        session.wait(r"db-\S+ +0/1")
+        session.keys("J")
+        shows("J on a pod opens the tab of its workload", r"map ▸ admin ▸ shop ▸ db")
+        session.keys("R")
+        shows("the tab of a read-only pane refuses a restart", "this pane is read-only")
+    with Session() as session:
+        session.type(f"qd kube -n shop --kubeconfig {cluster.admin}")
+        shows("the outage is announced", "✗ 1 incident")
+        session.keys("C-Space", "i")
+        shows("the map has the cause and the callers", r"(?s)map ▸ admin ▸ shop ▸ db.*wrong ownership.*site.*front.*orders.*db.*5 restarts")
+        shows("the pods and logs follow", r"(?s)pods ▸ db.*logs ▸ db")
+        checks.check("other workloads are left out", "unrelated" not in (screen := session.screen()), screen)
+        session.keys("Left")
+        shows("the configuration follows the selection", r"(?s)configuration ▸ orders.*orders-settings")
+        session.keys("Right", "R")
+        shows("a restart shows its command", r"(?s)kubectl rollout restart deployment/db -n shop --context admin.*of context admin\?")
+        checks.equal("nothing changes before the answer", generation(), 1)
+        session.keys("y")
+        checks.check("the recovery is reported", until(has_recovered), session.screen())
+        for event in ("incident-began", "change", "recovery", "incident-ended"):
+            checks.equal(f"{event} is recorded once", len(until(lambda e=event: records(e))), 1)
+
+
 def main() -> None:
     kubelib.isolate("tmux")
     with Cluster(controllers=True) as cluster:
@@ -347,6 +412,7 @@ def main() -> None:
         check_faults(cluster)
         check_spellings(cluster)
         check_pane(cluster)
+        check_workload_tab(cluster)
         check_scenarios(cluster)
         check_report_kind(cluster)
     checks.finish("kube findings")

@@ -47,6 +47,8 @@ pub(crate) const KIND: PaneKind = {
         )],
     }];
     kind.time_mode = TimeMode::Follows;
+    // A cluster has no history.
+    kind.time_mode_override = |spec| spec.args.contains_key("namespace").then_some(TimeMode::Recorded);
     kind.replays_records = true;
     kind.uses_root_view = true;
     kind

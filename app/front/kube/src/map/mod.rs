@@ -8,7 +8,7 @@ mod view;
 
 use qd_kit::service::ServiceRef;
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, Refused, workload_map::WorkloadMap};
+use qd_pane::{OpenContext, Pane, PaneKind, Refused, TimeMode, workload_map::WorkloadMap};
 
 use source::MapSource;
 use view::MapView;
@@ -23,6 +23,7 @@ pub(crate) const KIND: PaneKind = {
         open,
     );
     kind.options = Some(&ServiceRef::OPTIONS);
+    kind.time_mode = TimeMode::Recorded;
     kind
 };
 
