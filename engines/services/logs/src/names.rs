@@ -14,6 +14,9 @@ pub fn is_log_name(path: &str) -> bool {
     let is_numbered = name
         .strip_suffix(".log")
         .is_some_and(|stem| stem.len() >= 6 && stem.starts_with("00") && stem.parse::<u64>().is_ok());
+    // Those of `qd kv` are like `raft-9.log`.
+    let segment = name.strip_prefix("raft-").and_then(|rest| rest.strip_suffix(".log"));
+    let is_numbered = is_numbered || segment.is_some_and(|index| index.parse::<u64>().is_ok());
     let is_binary = (BINARY_SUFFIXES.iter()).any(|suffix| name.trim_end_matches('~').ends_with(suffix));
     qd_root::has_log_name(&path) && !is_numbered && !is_binary && !path.starts_with("/memfd:")
 }
@@ -37,6 +40,7 @@ mod tests {
         }
         for path in [
             "/db/000012.log",
+            "/kv/1/raft-9.log",
             "/var/log/journal/x/system.journal",
             "/srv/catalog.txt",
             "/db/ib_logfile0",
