@@ -1,0 +1,178 @@
+//! A file with its earlier versions, now or at a time in the past.
+
+use std::fmt;
+
+use qd_core::{TimeContext, Timestamp};
+
+use crate::{FileContent, ReadError, Version, fallback, read::Stamp};
+
+/// The source of an earlier version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// A copy that a session kept.
+    Copy,
+    /// The commit with this abbreviated hash.
+    Git(String),
+    /// The backup at this path.
+    Backup(String),
+}
+
+/// A version that differs from the one in use. It is displayed as its source: `the version of 13:40:02`.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct EarlierVersion {
+    /// The content.
+    pub version: Version,
+    /// Its source.
+    pub origin: Origin,
+}
+
+impl fmt::Display for EarlierVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = self.version.time;
+        match &self.origin {
+            Origin::Copy => write!(f, "the version of {:.19}", time.date_time(&TimeContext::local(time).zone)),
+            Origin::Git(commit) => write!(f, "git commit {commit}"),
+            Origin::Backup(path) => f.write_str(path.rsplit('/').next().unwrap_or(path)),
+        }
+    }
+}
+
+/// The options of [`FileHistory::read`].
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Lookup {
+    /// The time at which the file is wanted (default: now).
+    pub at: Option<Timestamp>,
+    /// Whether git is left out, which takes up to three processes for each file.
+    pub skips_git: bool,
+}
+
+/// A file at one time, with the versions before that.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct FileHistory {
+    /// The version that was in use.
+    pub version: Result<Version, ReadError>,
+    /// When the file last changed before that time. It is often known although the content is not.
+    pub changed_at: Option<Timestamp>,
+    /// The versions that differ from it, newest first. Git or a backup gives one only if no copy does.
+    pub earlier: Vec<EarlierVersion>,
+}
+
+impl FileHistory {
+    /// Reads a file, and combines it with its `stored` versions, which are ordered oldest first.
+    #[must_use]
+    pub fn read(path: &str, stored: Vec<Version>, lookup: Lookup) -> Self {
+        let error = match FileContent::read(path) {
+            Ok(file) => return Self::from_content(&file, stored, lookup),
+            Err(error) => error,
+        };
+        let is_before = |time: &Timestamp| lookup.at.is_none_or(|at| *time <= at);
+        Self {
+            version: Err(error),
+            changed_at: Stamp::read(path).ok().map(Stamp::written_at).filter(is_before),
+            earlier: Vec::new(),
+        }
+    }
+
+    /// Does the same for a file that has been read.
+    #[must_use]
+    pub fn from_content(file: &FileContent, mut versions: Vec<Version>, lookup: Lookup) -> Self {
+        if versions.last().is_none_or(|newest| newest.bytes != file.bytes) {
+            versions.push(file.to_version(versions.last()));
+        }
+        versions.retain(|version| lookup.at.is_none_or(|at| version.time <= at));
+        let Some(version) = versions.pop() else {
+            return Self {
+                version: Err(ReadError::UnknownThen),
+                changed_at: None,
+                earlier: Vec::new(),
+            };
+        };
+        let differing = versions.into_iter().rev().filter(|old| old.bytes != version.bytes);
+        let mut earlier = Vec::from_iter(differing.map(|version| EarlierVersion {
+            version,
+            origin: Origin::Copy,
+        }));
+        if earlier.is_empty() && version.bytes == file.bytes {
+            let committed = if lookup.skips_git { None } else { fallback::from_git(file) };
+            earlier.extend(committed.or_else(|| fallback::from_backup(file)));
+        }
+        Self {
+            changed_at: Some(version.time),
+            version: Ok(version),
+            earlier,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink, process::Command};
+
+    use super::*;
+
+    fn earlier(path: &str) -> Vec<(String, String)> {
+        let history = FileHistory::read(path, Vec::new(), Lookup::default());
+        let describe = |old: &EarlierVersion| (old.to_string(), String::from_utf8_lossy(&old.version.bytes).into());
+        history.earlier.iter().map(describe).collect()
+    }
+
+    #[test]
+    fn the_past_has_the_version_of_its_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = format!("{}/app.conf", dir.path().display());
+        fs::write(&path, "c").unwrap();
+        let version = |time, text: &str| Version {
+            time: Timestamp(time),
+            owner: 0,
+            bytes: text.into(),
+        };
+        let at = |at: Option<i64>| {
+            let lookup = Lookup {
+                at: at.map(Timestamp),
+                skips_git: true,
+            };
+            let history = FileHistory::read(&path, vec![version(10, "a"), version(20, "b")], lookup);
+            let earlier = history.earlier.into_iter().flat_map(|old| old.version.bytes);
+            history.version.map(|shown| Vec::from_iter(shown.bytes.into_iter().chain(earlier)))
+        };
+        assert_eq!(at(None), Ok(b"cba".to_vec()));
+        assert_eq!(at(Some(25)), Ok(b"ba".to_vec()));
+        assert_eq!(at(Some(5)), Err(ReadError::UnknownThen));
+    }
+
+    #[test]
+    fn a_backup_counts_unless_it_is_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = format!("{}/app.conf", dir.path().display());
+        fs::write(&path, "new").unwrap();
+        fs::write(dir.path().join("other"), "other").unwrap();
+        symlink("other", format!("{path}.bak")).unwrap();
+        assert_eq!(earlier(&path), []);
+        fs::write(format!("{path}.dpkg-old"), "old").unwrap();
+        assert_eq!(earlier(&path), [("app.conf.dpkg-old".to_owned(), "old".to_owned())]);
+    }
+
+    #[test]
+    fn git_gives_the_committed_version_and_runs_nothing_of_the_repository() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = format!("{}/app.conf", dir.path().display());
+        let script = "git init -q; git config user.name a; git config user.email a@example.org
+            for text in one two; do printf $text >app.conf; git add app.conf; git commit -qm $text; done
+            echo '* filter=mark diff=mark' >.gitattributes
+            for key in core.fsmonitor filter.mark.clean filter.mark.smudge diff.mark.textconv; do
+                git config $key 'touch ran; cat'
+            done";
+        let status = Command::new("sh").args(["-ec", script]).current_dir(&dir).status();
+        assert!(status.unwrap().success());
+        assert_eq!(earlier(&path)[0].1, "one");
+        fs::write(&path, "three").unwrap();
+        let (source, text) = earlier(&path).remove(0);
+        assert!(source.starts_with("git commit "), "{source}");
+        assert_eq!(text, "two");
+        assert!(!dir.path().join("ran").exists());
+    }
+}

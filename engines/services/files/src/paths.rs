@@ -1,0 +1,91 @@
+//! The configuration files of a service, by their paths on this machine.
+
+use std::{collections::HashSet, path::Path};
+
+use qd_diagnosis::EntityKind;
+use qd_host_model::{Container, Sample};
+use qd_inspect::{ProcessDir, files::join};
+use qd_services::{Service, settings::is_config};
+
+use crate::read::check_local;
+
+/// Returns a service's unit files and configuration, and the files of its Compose project.
+///
+/// A container's file is listed by the source of its bind mount. One that is only in its image has no path here.
+#[must_use]
+pub fn configuration_paths(service: &Service, sample: &Sample) -> Vec<String> {
+    let settings = || service.read_settings(sample).files.into_iter().map(|file| file.path);
+    let mut paths = match (service.entity.kind, &service.container) {
+        (EntityKind::Container, Some(container)) => container_paths(container, settings()),
+        (EntityKind::Unit | EntityKind::Program, _) => settings().filter(|path| is_shared(service, path)).collect(),
+        _ => Vec::new(),
+    };
+    let mut seen = HashSet::new();
+    paths.retain(|path| path.starts_with('/') && seen.insert(path.clone()));
+    paths
+}
+
+/// Returns whether a path is the same file for a service as for this process, which a chroot or a private mount prevents.
+fn is_shared(service: &Service, path: &str) -> bool {
+    let is_same = |pid| {
+        let theirs = ProcessDir::new(pid).resolve(path);
+        theirs.is_ok_and(|theirs| qd_os::socket::is_same_file(&theirs, Path::new(path)))
+    };
+    check_local(path).is_err() || service.main().is_none_or(|main| is_same(main.id.pid))
+}
+
+fn container_paths(container: &Container, inside: impl Iterator<Item = String>) -> Vec<String> {
+    let directory = container.project_directory.as_deref();
+    let default_env = (container.compose_env_files.is_empty()).then_some(".env");
+    let named = container.compose_files.iter().chain(&container.compose_env_files);
+    let project = named.map(String::as_str).chain(default_env);
+    let project = project.filter_map(|path| Some(join(directory?, path)));
+
+    let binds = || container.volumes.iter().filter(|volume| volume.is_bind);
+    let mounted = binds().map(|bind| bind.source.clone()).filter(|path| is_config(path));
+    let source_of = |path: String| {
+        let containing = binds().filter(|bind| Path::new(&path).starts_with(&bind.destination));
+        let bind = containing.max_by_key(|bind| bind.destination.len())?;
+        let rest = Path::new(&path).strip_prefix(&bind.destination).ok()?.to_str()?;
+        // The container chooses these paths, and must not reach a file outside its mount with a link or `..`.
+        let source = if rest.is_empty() { bind.source.clone() } else { join(&bind.source, rest) };
+        check_local(&source).ok()?;
+        let mount = Path::new(&bind.source).canonicalize().ok()?;
+        let is_inside = Path::new(&source).canonicalize().ok()?.starts_with(mount);
+        is_inside.then_some(source)
+    };
+    let all = project.chain(mounted).chain(inside.filter_map(source_of));
+    all.filter(|path| check_local(path).is_err() || Path::new(path).is_file()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use qd_host_model::{Volume, with_fields};
+
+    use super::*;
+
+    #[test]
+    fn a_container_has_its_projects_files_and_those_of_its_bind_mounts() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().to_str().unwrap();
+        fs::create_dir(dir.path().join("conf")).unwrap();
+        for name in ["compose.yaml", ".env", "conf/site.conf", "outside.conf"] {
+            fs::write(dir.path().join(name), "a").unwrap();
+        }
+        let bind = with_fields!(Volume {
+            source: format!("{root}/conf"),
+            destination: "/etc/app".to_owned(),
+            is_bind: true,
+        });
+        let container = with_fields!(Container {
+            project_directory: Some(root.to_owned()),
+            compose_files: vec![format!("{root}/compose.yaml")],
+            volumes: vec![bind],
+        });
+        let inside = ["/etc/app/site.conf", "/etc/app/../outside.conf", "/etc/hosts"].map(str::to_owned);
+        let expected = ["compose.yaml", ".env", "conf/site.conf"].map(|name| format!("{root}/{name}"));
+        assert_eq!(container_paths(&container, inside.into_iter()), expected);
+    }
+}

@@ -1,0 +1,272 @@
+//! Notices the edits of services' files. At rest that takes one `stat` for each file and poll.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::{Duration, Instant},
+};
+
+use qd_diagnosis::Entity;
+use qd_host_model::{ProcessId, Sample};
+use qd_redact::Redactor;
+use qd_services::Service;
+
+use crate::{Diff, FileContent, ReadError, VersionStore, configuration_paths, read::Stamp, store::digest};
+
+const MAX_FILES: usize = 1000;
+/// How often the files of a service are looked up again without a cause, and at most in a crash loop.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(300);
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the copies in use are renewed and old ones deleted. The shortest lifetime is an hour.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(900);
+/// A changed file is read once it has rested for this long, since an editor empties it before it writes.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// For how long the files of a service that has disappeared are still tracked.
+const SERVICE_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+/// An observed edit of a service's file.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Edit {
+    /// The names of the services that have the file.
+    pub services: Vec<String>,
+    /// The file.
+    pub path: String,
+    /// The difference, or the reason why there is none.
+    pub diff: Result<Diff, ReadError>,
+}
+
+#[derive(Debug)]
+struct TrackedService {
+    name: String,
+    /// Every file that it has had, since a broken or emptied file no longer leads to those that it included.
+    paths: Vec<String>,
+    main: Option<ProcessId>,
+    looked_up_at: Instant,
+    last_seen: Instant,
+    has_edit: bool,
+    is_stored: bool,
+}
+
+#[derive(Debug, Default)]
+struct TrackedFile {
+    stamp: Option<Stamp>,
+    /// The last stamp of the file while it existed.
+    last_stamp: Option<Stamp>,
+    /// The digest of the content that was last stored.
+    digest: Option<String>,
+}
+
+/// The files of the services that have been seen, also of those that have died since.
+#[derive(Debug, Default)]
+pub struct Tracker {
+    services: BTreeMap<Entity, TrackedService>,
+    files: BTreeMap<String, TrackedFile>,
+    maintained_at: Option<Instant>,
+    revision: u64,
+}
+
+impl Tracker {
+    /// Returns a number that increases when a file or a service's list of files changes.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns whether an edit may have given a service other files, which [`Tracker::track`] would find.
+    #[must_use]
+    pub fn has_edited_service(&self) -> bool {
+        self.services.values().any(|service| service.has_edit)
+    }
+
+    /// Returns the files of a service.
+    #[must_use]
+    pub fn paths(&self, entity: &Entity) -> &[String] {
+        self.services.get(entity).map_or(&[], |service| &service.paths)
+    }
+
+    /// Returns the last seen service with this shown or exact name, and its shown name.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<(&Entity, &str)> {
+        let named = (self.services.iter()).filter(|(entity, service)| entity.name == name || service.name == name);
+        let (entity, service) = named.max_by_key(|(_, service)| service.last_seen)?;
+        Some((entity, &service.name))
+    }
+
+    /// Notes that these services exist, and looks up the files of those that are new, restarted or edited.
+    pub fn track<'a>(&mut self, services: impl IntoIterator<Item = &'a Service>, sample: &Sample) {
+        let now = Instant::now();
+        for service in services {
+            let main = service.main().map(|main| main.id);
+            let is_current = self.services.get_mut(&service.entity).is_some_and(|known| {
+                known.last_seen = now;
+                let interval = if known.main == main { LOOKUP_INTERVAL } else { MIN_LOOKUP_INTERVAL };
+                !known.has_edit && known.looked_up_at.elapsed() < interval
+            });
+            if !is_current {
+                self.add(service, configuration_paths(service, sample));
+            }
+        }
+        self.services.values_mut().for_each(|service| service.has_edit = false);
+    }
+
+    /// Adds files to those of a service. Beyond a thousand files in all, they are listed but not tracked.
+    pub fn add(&mut self, service: &Service, paths: Vec<String>) {
+        let now = Instant::now();
+        let known = (self.services.entry(service.entity.clone())).or_insert_with(|| TrackedService {
+            name: service.name().to_owned(),
+            paths: Vec::new(),
+            main: None,
+            looked_up_at: now,
+            last_seen: now,
+            has_edit: false,
+            is_stored: true,
+        });
+        known.main = service.main().map(|main| main.id);
+        known.looked_up_at = now;
+        for path in paths {
+            if self.files.len() < MAX_FILES {
+                self.files.entry(path.clone()).or_default();
+            }
+            if !known.paths.contains(&path) && known.paths.len() < MAX_FILES {
+                known.paths.push(path);
+                known.is_stored = false;
+                self.revision += 1;
+            }
+        }
+    }
+
+    /// Checks every file, and stores new versions. Returns the edits since the last call.
+    ///
+    /// Without a store, as while the recorder is off, no file is opened and only the revision changes.
+    pub fn poll(&mut self, store: Option<&VersionStore>, redactor: &Redactor) -> Vec<Edit> {
+        let has_changed = |(path, file): &(&String, &TrackedFile)| Stamp::read(path).ok() != file.stamp;
+        let changed = self.files.iter().filter(has_changed);
+        let changed = Vec::from_iter(changed.map(|(path, _)| (path.clone(), Stamp::read(path).ok())));
+        let mut edits = Vec::new();
+        if !changed.is_empty() {
+            std::thread::sleep(SETTLE_TIME);
+            for (path, stamp) in changed {
+                if Stamp::read(&path).ok() == stamp {
+                    edits.extend(self.take_change(&path, stamp, store, redactor));
+                }
+            }
+            store.into_iter().for_each(VersionStore::trim);
+        }
+        for (entity, service) in &mut self.services {
+            if let Some(store) = store.filter(|_| !service.is_stored) {
+                service.is_stored = true;
+                for name in HashSet::from([&entity.name, &service.name]) {
+                    // The next maintenance tries again.
+                    let _not_stored = store.set_paths(name, &service.paths);
+                }
+            }
+        }
+        edits
+    }
+
+    fn take_change(
+        &mut self,
+        path: &str,
+        stamp: Option<Stamp>,
+        store: Option<&VersionStore>,
+        redactor: &Redactor,
+    ) -> Option<Edit> {
+        let content = store.map(|store| (store, FileContent::read(path)));
+        if matches!(content, Some((_, Err(ReadError::Changing)))) {
+            return None;
+        }
+        let file = self.files.get_mut(path)?;
+        let previous = file.last_stamp;
+        file.stamp = stamp;
+        file.last_stamp = stamp.or(previous);
+        self.revision += 1;
+        let is_written = previous.is_some_and(|old| stamp.is_none_or(|new| new.modified != old.modified));
+        let diff = match content? {
+            (store, Ok(content)) => {
+                let new_digest = digest(&content.bytes);
+                let old_digest = file.digest.replace(new_digest.clone());
+                let is_old = |version: &crate::Version| Some(digest(&version.bytes)) == old_digest;
+                let old = store.versions(path).into_iter().rfind(is_old);
+                store.add(&content, redactor);
+                let is_edited = old_digest.map_or(is_written, |old| old != new_digest);
+                let diff = || old.map(|old| Diff::new(&old.bytes, &content.bytes, redactor));
+                is_edited.then(|| diff().ok_or(ReadError::UnknownThen))?
+            }
+            (_, Err(error)) => is_written.then_some(Err(error))?,
+        };
+        let mut services = Vec::new();
+        for service in self.services.values_mut() {
+            if service.paths.iter().any(|own| own == path) {
+                service.has_edit = true;
+                services.push(service.name.clone());
+            }
+        }
+        Some(Edit {
+            services,
+            path: path.to_owned(),
+            diff,
+        })
+    }
+
+    /// Makes the next poll treat every file as new, for a store that has not seen them.
+    pub fn reset(&mut self) {
+        self.files.values_mut().for_each(|file| *file = TrackedFile::default());
+        self.maintained_at = None;
+        self.revision += 1;
+    }
+
+    /// Renews the copies in use, and deletes those older than `max_age`. It does nothing until that is due.
+    pub fn maintain(&mut self, store: &VersionStore, max_age: Duration, redactor: &Redactor) {
+        if self.maintained_at.is_some_and(|at| at.elapsed() < MAINTENANCE_INTERVAL) {
+            return;
+        }
+        self.maintained_at = Some(Instant::now());
+        self.services.retain(|_, service| service.last_seen.elapsed() < SERVICE_RETENTION);
+        let used = HashSet::<&String>::from_iter(self.services.values().flat_map(|service| &service.paths));
+        self.files.retain(|path, _| used.contains(path));
+        for (path, file) in &self.files {
+            // This also replaces a copy that was deleted.
+            if let Ok(content) = FileContent::read(path)
+                && Some(content.stamp) == file.stamp
+            {
+                store.add(&content, redactor);
+            }
+        }
+        for service in self.services.values_mut() {
+            service.is_stored = service.paths.is_empty();
+        }
+        store.expire(max_age);
+        store.trim();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use qd_diagnosis::EntityKind;
+
+    use super::*;
+
+    #[test]
+    fn each_session_reports_an_edit_once_and_remembers_the_service() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = format!("{}/app.conf", dir.path().display());
+        let (store, redactor) = (VersionStore::new(dir.path()), Redactor::default());
+        let mut sessions = [Tracker::default(), Tracker::default()];
+        fs::write(&path, "port 1\n").unwrap();
+        for tracker in &mut sessions {
+            tracker.add(&Service::new(Entity::new(EntityKind::Unit, "shop.service")), vec![path.clone()]);
+            assert!(tracker.poll(Some(&store), &redactor).is_empty());
+        }
+        fs::write(&path, "port 22\n").unwrap();
+        for tracker in &mut sessions {
+            let edit = tracker.poll(Some(&store), &redactor).remove(0);
+            assert_eq!(edit.services, ["shop"]);
+            assert_eq!(edit.diff.unwrap().to_text(100), "@@ -1,1 +1,1 @@\n-port 1\n+port 22\n");
+            assert!(tracker.poll(Some(&store), &redactor).is_empty());
+        }
+        assert_eq!(store.versions(&path).len(), 2);
+        assert_eq!(store.paths("shop"), [path]);
+    }
+}
