@@ -2,6 +2,7 @@
 
 mod cli;
 mod discovery;
+mod files;
 mod map;
 mod pane;
 mod process_logs;
@@ -21,13 +22,14 @@ use qd_pane::Front;
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
-    &[pane::KIND, why::KIND, map::KIND],
+    &[pane::KIND, why::KIND, files::KIND, map::KIND],
     &[
         &Commands::new::<why::WhyCommand>(),
         &Commands::new::<cli::HostCommands>(),
         &why::WORKER,
         &why::session::SERVICE,
         &cli::session::SERVICE,
+        &files::versions::SERVICE,
         &cli::report::SOURCE,
         &RootHandler::new(qd_host::serve_root_request),
         &process_logs::FINDER,

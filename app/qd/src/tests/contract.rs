@@ -67,6 +67,11 @@ fn fixture(kind: &str) -> Fixture {
             &["Enter", "Space", "D"],
         ),
         "diagnostics" => (&[("ruff", "./ruff")], "F401", &["1 p", "1 = f"]),
+        "files" => (
+            &[("service", "contract"), ("file", "pipeline.yaml")],
+            "blackhole",
+            &["/ demo Enter"],
+        ),
         "fleet" => (
             &[("hosts", "127.0.0.1:[1-2]")],
             "down",

@@ -141,7 +141,11 @@ fn hunk(operations: &[DiffOp], old: &[SourceLine<'_>], new: &[SourceLine<'_>]) -
     let mut lines = Vec::new();
     for operation in operations {
         let (tag, old_range, new_range) = operation.as_tag_tuple();
-        let removed = if tag == DiffTag::Equal { &old[..0] } else { &old[old_range.clone()] };
+        let removed = if tag == DiffTag::Equal {
+            &old[..0]
+        } else {
+            &old[old_range.clone()]
+        };
         let added = &new[new_range.clone()];
         for (index, line) in removed.iter().enumerate() {
             lines.push(DiffLine {
@@ -152,9 +156,17 @@ fn hunk(operations: &[DiffOp], old: &[SourceLine<'_>], new: &[SourceLine<'_>]) -
             });
         }
         for (index, line) in added.iter().enumerate() {
-            let invisible = || removed.get(index).and_then(|replaced| invisible_change(replaced.bytes, line.bytes));
+            let invisible = || {
+                removed
+                    .get(index)
+                    .and_then(|replaced| invisible_change(replaced.bytes, line.bytes))
+            };
             lines.push(DiffLine {
-                kind: if tag == DiffTag::Equal { LineKind::Context } else { LineKind::Added },
+                kind: if tag == DiffTag::Equal {
+                    LineKind::Context
+                } else {
+                    LineKind::Added
+                },
                 number: new_range.start + index + 1,
                 text: shortened(line, removed.get(index)),
                 note: invisible().or_else(|| has_changed_secret(line, removed).then_some("secret changed")),
@@ -165,8 +177,14 @@ fn hunk(operations: &[DiffOp], old: &[SourceLine<'_>], new: &[SourceLine<'_>]) -
         let count = lines.iter().filter(|line| line.kind != without).count();
         format!("{},{count}", start + usize::from(count > 0))
     };
-    let old_range = range(operations.first().map_or(0, |first| first.old_range().start), LineKind::Added);
-    let new_range = range(operations.first().map_or(0, |first| first.new_range().start), LineKind::Removed);
+    let old_range = range(
+        operations.first().map_or(0, |first| first.old_range().start),
+        LineKind::Added,
+    );
+    let new_range = range(
+        operations.first().map_or(0, |first| first.new_range().start),
+        LineKind::Removed,
+    );
     Hunk {
         header: format!("@@ -{old_range} +{new_range} @@"),
         lines,
@@ -247,8 +265,14 @@ mod tests {
             "password: |\n  one\n  two\n  three\n  four\n  VALUE\nport: 1\n",
             "password: |\r\n  one\r\n  two\r\n  three\r\n  four\r\n  VALUE\r\nport: 1\r\n",
         ] {
-            let text = diff(template.replace("VALUE", "plum4711"), template.replace("VALUE", "pear0815"));
-            assert!(text.contains("[redacted]") && text.contains("\\ secret changed"), "{text}");
+            let text = diff(
+                template.replace("VALUE", "plum4711"),
+                template.replace("VALUE", "pear0815"),
+            );
+            assert!(
+                text.contains("[redacted]") && text.contains("\\ secret changed"),
+                "{text}"
+            );
             assert!(!text.contains("plum") && !text.contains("pear"), "{text}");
         }
     }
@@ -282,8 +306,14 @@ mod tests {
     fn long_lines_and_diffs_are_bounded() {
         let filler = "x ".repeat(20_000);
         let text = diff(format!("{filler}port=1 {filler}"), format!("{filler}port=2 {filler}"));
-        assert!(text.len() < 700 && text.contains("port=1") && text.contains("port=2"), "{text}");
+        assert!(
+            text.len() < 700 && text.contains("port=1") && text.contains("port=2"),
+            "{text}"
+        );
         let many = Diff::new(b"", "line\n".repeat(100).as_bytes(), &Redactor::default());
-        assert_eq!(many.to_text(20), "@@ -0,0 +1,100 @@\n+line\n\\ changed lines not shown: 99\n");
+        assert_eq!(
+            many.to_text(20),
+            "@@ -0,0 +1,100 @@\n+line\n\\ changed lines not shown: 99\n"
+        );
     }
 }

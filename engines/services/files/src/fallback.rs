@@ -31,7 +31,9 @@ pub(crate) fn from_backup(file: &FileContent) -> Option<EarlierVersion> {
         (is_plain && backup.owner == file.owner && backup.bytes != file.bytes).then_some(backup)
     };
     let names = [file.path.as_str(), file.target.to_str()?];
-    let paths = names.into_iter().flat_map(|name| BACKUP_SUFFIXES.map(|suffix| format!("{name}{suffix}")));
+    let paths = names
+        .into_iter()
+        .flat_map(|name| BACKUP_SUFFIXES.map(|suffix| format!("{name}{suffix}")));
     let newest = paths.filter_map(read).max_by_key(|backup| backup.stamp.modified)?;
     Some(EarlierVersion {
         version: newest.to_version(None),

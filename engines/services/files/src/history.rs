@@ -32,7 +32,11 @@ impl fmt::Display for EarlierVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = self.version.time;
         match &self.origin {
-            Origin::Copy => write!(f, "the version of {:.19}", time.date_time(&TimeContext::local(time).zone)),
+            Origin::Copy => write!(
+                f,
+                "the version of {:.19}",
+                time.date_time(&TimeContext::local(time).zone)
+            ),
             Origin::Git(commit) => write!(f, "git commit {commit}"),
             Origin::Backup(path) => f.write_str(path.rsplit('/').next().unwrap_or(path)),
         }
@@ -97,7 +101,11 @@ impl FileHistory {
             origin: Origin::Copy,
         }));
         if earlier.is_empty() && version.bytes == file.bytes {
-            let committed = if lookup.skips_git { None } else { fallback::from_git(file) };
+            let committed = if lookup.skips_git {
+                None
+            } else {
+                fallback::from_git(file)
+            };
             earlier.extend(committed.or_else(|| fallback::from_backup(file)));
         }
         Self {
@@ -137,7 +145,9 @@ mod tests {
             };
             let history = FileHistory::read(&path, vec![version(10, "a"), version(20, "b")], lookup);
             let earlier = history.earlier.into_iter().flat_map(|old| old.version.bytes);
-            history.version.map(|shown| Vec::from_iter(shown.bytes.into_iter().chain(earlier)))
+            history
+                .version
+                .map(|shown| Vec::from_iter(shown.bytes.into_iter().chain(earlier)))
         };
         assert_eq!(at(None), Ok(b"cba".to_vec()));
         assert_eq!(at(Some(25)), Ok(b"ba".to_vec()));

@@ -48,14 +48,19 @@ fn container_paths(container: &Container, inside: impl Iterator<Item = String>) 
         let bind = containing.max_by_key(|bind| bind.destination.len())?;
         let rest = Path::new(&path).strip_prefix(&bind.destination).ok()?.to_str()?;
         // The container chooses these paths, and must not reach a file outside its mount with a link or `..`.
-        let source = if rest.is_empty() { bind.source.clone() } else { join(&bind.source, rest) };
+        let source = if rest.is_empty() {
+            bind.source.clone()
+        } else {
+            join(&bind.source, rest)
+        };
         check_local(&source).ok()?;
         let mount = Path::new(&bind.source).canonicalize().ok()?;
         let is_inside = Path::new(&source).canonicalize().ok()?.starts_with(mount);
         is_inside.then_some(source)
     };
     let all = project.chain(mounted).chain(inside.filter_map(source_of));
-    all.filter(|path| check_local(path).is_err() || Path::new(path).is_file()).collect()
+    all.filter(|path| check_local(path).is_err() || Path::new(path).is_file())
+        .collect()
 }
 
 #[cfg(test)]

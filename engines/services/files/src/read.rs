@@ -40,6 +40,9 @@ pub enum ReadError {
     /// It changed while it was read.
     #[error("it is being written")]
     Changing,
+    /// Its service's newer files already fill the space for them.
+    #[error("the service has too many newer files")]
+    TooMany,
     /// No version is known from the requested time.
     #[error("its content at that time is unknown")]
     UnknownThen,
@@ -209,7 +212,11 @@ mod tests {
             ("app.conf", "port 1\n", None),
             ("empty.conf", "", None),
             (".env", "PORT=1\n", Some(ReadError::Secret)),
-            ("site.pem", "-----BEGIN EC PRIVATE KEY-----\r\n", Some(ReadError::Secret)),
+            (
+                "site.pem",
+                "-----BEGIN EC PRIVATE KEY-----\r\n",
+                Some(ReadError::Secret),
+            ),
             ("wide.ini", "a\0=\0", Some(ReadError::Binary)),
             ("large.conf", large.as_str(), Some(ReadError::TooLarge)),
         ] {

@@ -67,7 +67,11 @@ pub(crate) fn without_ending(line: &[u8]) -> &[u8] {
 /// Returns the ranges of a file's secrets.
 pub(crate) fn find_secrets(bytes: &[u8], redactor: &Redactor) -> Vec<Range<usize>> {
     // The mark would become a part of the first name, and a terminal's rules give a carriage return another meaning.
-    let start = if bytes.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
+    let start = if bytes.starts_with(BYTE_ORDER_MARK) {
+        BYTE_ORDER_MARK.len()
+    } else {
+        0
+    };
     let mut plain = Vec::with_capacity(bytes.len());
     // The positions in `plain` before which a byte was left out.
     let mut omitted = Vec::new();
@@ -106,8 +110,13 @@ pub(crate) fn source_lines<'a>(bytes: &'a [u8], redactor: &Redactor) -> Vec<Sour
 /// A value that `other` also shows in the clear is an ordinary word, as with the password `postgres`.
 pub(crate) fn hide_secrets_of(lines: &mut [SourceLine<'_>], other: &[SourceLine<'_>]) {
     let own = HashSet::<&[u8]>::from_iter(lines.iter().flat_map(SourceLine::secrets));
-    let secrets = other.iter().flat_map(SourceLine::secrets).filter(|secret| !own.contains(secret));
-    let secrets = secrets.map(<[u8]>::trim_ascii).filter(|secret| secret.len() >= MIN_SEARCHED_BYTES);
+    let secrets = other
+        .iter()
+        .flat_map(SourceLine::secrets)
+        .filter(|secret| !own.contains(secret));
+    let secrets = secrets
+        .map(<[u8]>::trim_ascii)
+        .filter(|secret| secret.len() >= MIN_SEARCHED_BYTES);
     for secret in HashSet::<&[u8]>::from_iter(secrets) {
         if lines.iter().any(|line| line.shows(secret)) && !other.iter().any(|line| line.shows(secret)) {
             for line in &mut *lines {

@@ -70,7 +70,11 @@ impl Replacement {
     pub fn apply(&self, path: &Path) -> Result<(), ReplaceError> {
         let handle = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let handle = File::from(handle.map_err(io::Error::from)?);
-        let is_unchanged = || handle.metadata().map(|now| now.is_file() && Stamp::new(&now) == self.stamp);
+        let is_unchanged = || {
+            handle
+                .metadata()
+                .map(|now| now.is_file() && Stamp::new(&now) == self.stamp)
+        };
         if !is_unchanged()? {
             return Err(ReplaceError::NewerEdit);
         }
@@ -123,7 +127,10 @@ mod tests {
         replacement(&link, "short").apply(&link).unwrap();
         let after = target.metadata().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"short");
-        assert_eq!((link.is_symlink(), after.ino(), after.mode() & 0o777), (true, inode, 0o640));
+        assert_eq!(
+            (link.is_symlink(), after.ino(), after.mode() & 0o777),
+            (true, inode, 0o640)
+        );
     }
 
     #[test]

@@ -31,7 +31,7 @@ const SERVICES_DIR: &str = "services";
 /// Returns the start of the SHA-256 of bytes, in hexadecimal digits.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     let start = Sha256::digest(bytes).into_iter().take(16);
-    format!("{:032x}", start.fold(0, |all: u128, byte| all << 8 | u128::from(byte)))
+    format!("{:032x}", start.fold(0, |all: u128, byte| (all << 8) | u128::from(byte)))
 }
 
 /// Returns whether a file has a secret, which keeps its copies off the disk.
@@ -188,7 +188,11 @@ impl VersionStore {
 
     /// Restarts the age of the newest copies with this digest.
     fn renew(&self, path: &str, content_digest: &str) {
-        if let Some(copy) = self.disk_copies(path).iter().rfind(|copy| copy.digest == content_digest) {
+        if let Some(copy) = self
+            .disk_copies(path)
+            .iter()
+            .rfind(|copy| copy.digest == content_digest)
+        {
             let _removed_meanwhile = touch(&copy.path);
         }
         let mut memory = self.memory.lock();
@@ -207,7 +211,9 @@ impl VersionStore {
     /// Returns the files that a service of this name last had.
     #[must_use]
     pub fn paths(&self, service: &str) -> Vec<String> {
-        let list = self.directory(SERVICES_DIR).map(|all| all.join(digest(service.as_bytes())));
+        let list = self
+            .directory(SERVICES_DIR)
+            .map(|all| all.join(digest(service.as_bytes())));
         let text = list.and_then(fs::read_to_string).unwrap_or_default();
         text.split_terminator('\0').map(str::to_owned).collect()
     }
@@ -233,7 +239,7 @@ impl VersionStore {
         let copies = directories.flat_map(|directory| entries(&directory.path()));
         let mut copies = Vec::from_iter(copies.filter_map(describe));
         copies.sort();
-        let mut total = 0;
+        let mut total = 0_u64;
         for (_, size, path) in copies.iter().rev() {
             total += size;
             if total > MAX_DISK_BYTES {
@@ -245,7 +251,7 @@ impl VersionStore {
         let sizes = memory.values().flatten();
         let mut sizes = Vec::from_iter(sizes.map(|copy| (copy.last_seen, copy.version.bytes.len())));
         sizes.sort();
-        let mut total = 0;
+        let mut total = 0_usize;
         let first_excess = sizes.into_iter().rev().find(|(_, size)| {
             total += size;
             total > MAX_MEMORY_BYTES
@@ -273,7 +279,9 @@ mod tests {
 
     fn texts(store: &VersionStore, path: &str) -> Vec<String> {
         let versions = store.versions(path).into_iter();
-        versions.map(|version| String::from_utf8(version.bytes).unwrap()).collect()
+        versions
+            .map(|version| String::from_utf8(version.bytes).unwrap())
+            .collect()
     }
 
     #[test]
@@ -284,9 +292,15 @@ mod tests {
         for port in 0..12 {
             edit(&[&first, &second], &path, &format!("port {port}\r\n"));
         }
-        assert_eq!(texts(&second, &path), Vec::from_iter((2..12).map(|port| format!("port {port}\r\n"))));
+        assert_eq!(
+            texts(&second, &path),
+            Vec::from_iter((2..12).map(|port| format!("port {port}\r\n")))
+        );
         let copy = first.disk_copies(&path).remove(0).path;
-        let modes = copy.ancestors().take(3).map(|path| path.metadata().unwrap().mode() & 0o777);
+        let modes = copy
+            .ancestors()
+            .take(3)
+            .map(|path| path.metadata().unwrap().mode() & 0o777);
         assert_eq!(Vec::from_iter(modes), [0o600, 0o700, 0o700]);
         fs::write(&copy, "damaged").unwrap();
         assert_eq!(texts(&first, &path)[0], "port 3\r\n");
@@ -300,8 +314,14 @@ mod tests {
         edit(&[&store], &path, "port = 1\n");
         edit(&[&store], &path, "password = plum4711\n");
         edit(&[&store], &path, "port = 2\n");
-        assert_eq!(texts(&store, &path), ["port = 1\n", "password = plum4711\n", "port = 2\n"]);
-        assert_eq!(texts(&VersionStore::new(dir.path()), &path), ["port = 1\n", "port = 2\n"]);
+        assert_eq!(
+            texts(&store, &path),
+            ["port = 1\n", "password = plum4711\n", "port = 2\n"]
+        );
+        assert_eq!(
+            texts(&VersionStore::new(dir.path()), &path),
+            ["port = 1\n", "port = 2\n"]
+        );
     }
 
     #[test]

@@ -84,12 +84,12 @@ impl Tracker {
         self.services.get(entity).map_or(&[], |service| &service.paths)
     }
 
-    /// Returns the last seen service with this shown or exact name, and its shown name.
+    /// Returns the last seen service with this shown or exact name.
     #[must_use]
-    pub fn find(&self, name: &str) -> Option<(&Entity, &str)> {
+    pub fn find(&self, name: &str) -> Option<&Entity> {
         let named = (self.services.iter()).filter(|(entity, service)| entity.name == name || service.name == name);
-        let (entity, service) = named.max_by_key(|(_, service)| service.last_seen)?;
-        Some((entity, &service.name))
+        let (entity, _) = named.max_by_key(|(_, service)| service.last_seen)?;
+        Some(entity)
     }
 
     /// Notes that these services exist, and looks up the files of those that are new, restarted or edited.
@@ -99,7 +99,11 @@ impl Tracker {
             let main = service.main().map(|main| main.id);
             let is_current = self.services.get_mut(&service.entity).is_some_and(|known| {
                 known.last_seen = now;
-                let interval = if known.main == main { LOOKUP_INTERVAL } else { MIN_LOOKUP_INTERVAL };
+                let interval = if known.main == main {
+                    LOOKUP_INTERVAL
+                } else {
+                    MIN_LOOKUP_INTERVAL
+                };
                 !known.has_edit && known.looked_up_at.elapsed() < interval
             });
             if !is_current {
@@ -221,7 +225,8 @@ impl Tracker {
             return;
         }
         self.maintained_at = Some(Instant::now());
-        self.services.retain(|_, service| service.last_seen.elapsed() < SERVICE_RETENTION);
+        self.services
+            .retain(|_, service| service.last_seen.elapsed() < SERVICE_RETENTION);
         let used = HashSet::<&String>::from_iter(self.services.values().flat_map(|service| &service.paths));
         self.files.retain(|path, _| used.contains(path));
         for (path, file) in &self.files {
@@ -256,7 +261,10 @@ mod tests {
         let mut sessions = [Tracker::default(), Tracker::default()];
         fs::write(&path, "port 1\n").unwrap();
         for tracker in &mut sessions {
-            tracker.add(&Service::new(Entity::new(EntityKind::Unit, "shop.service")), vec![path.clone()]);
+            tracker.add(
+                &Service::new(Entity::new(EntityKind::Unit, "shop.service")),
+                vec![path.clone()],
+            );
             assert!(tracker.poll(Some(&store), &redactor).is_empty());
         }
         fs::write(&path, "port 22\n").unwrap();

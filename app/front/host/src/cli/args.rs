@@ -92,6 +92,9 @@ pub(super) struct ChangesArgs {
     /// Bundle or recording to read, at its last sample (default: this machine)
     #[arg(short, long, value_name = "FILE", conflicts_with = "duration")]
     pub(super) file: Option<PathBuf>,
+    /// Show the redacted diff below each changed file of which an earlier version is known
+    #[arg(long, conflicts_with = "file")]
+    pub(super) diff: bool,
 }
 
 #[derive(Debug, Clone, Args)]

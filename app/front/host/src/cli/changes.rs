@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use qd_command::{Failure, filter, output, rows, time::TimeArgs};
+use qd_command::{Cli, Failure, filter, output, rows, time::TimeArgs};
 use qd_core::{
     Fields, Schema, ValueRef,
     filter::{FieldType, SortOrder},
@@ -19,6 +19,7 @@ use super::{
     sampling::{self, Examination},
     text,
 };
+use crate::files::{ChangeDiff, versions::Versions};
 
 /// The most changes of each kind. It exceeds the pane's limit, since these are not stored.
 const MAX_CHANGES: usize = 20_000;
@@ -62,6 +63,12 @@ pub(super) fn to_json(change: &Change) -> serde_json::Value {
     })
 }
 
+fn diff_text(found: &ChangeDiff) -> String {
+    let base = qd_os::text::escape_line(&found.base);
+    let text = format!("compared with {base}\n{}", found.diff.to_text(usize::MAX));
+    text.lines().flat_map(|line| ["    ", line, "\n"]).collect()
+}
+
 /// Samples this machine for `duration`, and collects the changes of the last `period`.
 pub(super) fn observe(period: Duration, duration: Duration) -> Examination {
     let mut config = ChangeConfig::default();
@@ -71,7 +78,7 @@ pub(super) fn observe(period: Duration, duration: Duration) -> Examination {
     sampling::observe_changes(duration, config)
 }
 
-pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeArgs) -> Result<(), Failure> {
+pub(super) fn print_changes(cli: &Cli, args: &ChangesArgs, outer: &TableArgs, time: &TimeArgs) -> Result<(), Failure> {
     let table = args.table.merged(outer);
     if table.tree {
         return Err(Failure::usage(
@@ -118,10 +125,25 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeAr
         });
     }
     changes.truncate(rows::row_limit(&filter));
+    let versions = args.diff.then(|| Versions::open(cli)).transpose()?;
+    let diff_of = |change: &Change| {
+        let versions = versions.as_ref().filter(|_| ChangeDiff::applies_to(change))?;
+        ChangeDiff::read(change, versions.list(&change.subject), &versions.redactor).ok()
+    };
     if table.json {
-        output::print_json(&serde_json::Value::from_iter(changes.into_iter().map(to_json)));
+        let with_diff = |change: &Change| {
+            let mut object = to_json(change);
+            if args.diff {
+                let found = diff_of(change);
+                object["diff"] = json!(found.as_ref().map(|found| found.diff.to_text(usize::MAX)));
+                object["compared_with"] = json!(found.map(|found| found.base));
+            }
+            object
+        };
+        output::print_json(&serde_json::Value::from_iter(changes.into_iter().map(with_diff)));
     } else {
-        output::print_data(&text::changes(&changes, total, since, range.until));
+        let below = |change: &Change| diff_of(change).as_ref().map(diff_text).unwrap_or_default();
+        output::print_data(&text::changes(&changes, total, since, range.until, below));
     }
     sampling::print_notices(&state.sample, &[]);
     Ok(())

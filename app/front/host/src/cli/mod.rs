@@ -72,7 +72,7 @@ impl qd_command::Command for HostCommands {
             Self::Map(args) => return map::run(cli, &args),
         };
         match &args.command {
-            Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
+            Some(HostCommand::Changes(own)) => changes::print_changes(cli, own, &args.table, &own.time.or(&args.time)),
             Some(HostCommand::Report { source, output, time }) => {
                 report::print_report(cli, source, &args, &time.or(&args.time), output.as_deref())
             }

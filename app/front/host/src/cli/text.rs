@@ -150,7 +150,13 @@ pub(super) fn edges(edges: &[Edge]) -> String {
 }
 
 /// Formats the changes that match a filter, out of `total` since a time.
-pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp, until: Option<Timestamp>) -> String {
+pub(super) fn changes(
+    changes: &[&Change],
+    total: usize,
+    since: Timestamp,
+    until: Option<Timestamp>,
+    below: impl Fn(&Change) -> String,
+) -> String {
     let zone = TimeContext::local(since).zone;
     if total == 0 {
         let end = until.map_or_else(String::new, |until| format!(" until {:.19}", until.date_time(&zone)));
@@ -168,6 +174,7 @@ pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp, until
     for change in changes {
         let text = format!("{} {}", change.subject, change.summary);
         out += &line(&change.time.date_time(&zone), change.kind.as_str(), &text);
+        out += &below(change);
     }
     out
 }

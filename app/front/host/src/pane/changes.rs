@@ -3,10 +3,10 @@
 use qd_core::{Timestamp, filter::FieldType};
 use qd_host_model::{Change, ChangeKind};
 use qd_host_tables::Format;
-use qd_kit::{Column, Row, Tab};
+use qd_kit::{Column, Detail, Row, Tab};
 use qd_ui::{Role, width};
 
-use super::Selection;
+use super::{Context, HostView, Selection};
 
 const MAX_SUBJECT_WIDTH: usize = 80;
 
@@ -52,4 +52,23 @@ pub(super) fn row(change: &Change, now: Timestamp) -> Row<Selection> {
         .accent(role)
         .text(&change.subject)
         .text(&change.summary)
+}
+
+impl HostView {
+    /// Reads the diff of the file whose details are open. A replay may be of another machine, and reads none.
+    pub(super) fn poll_change_diff(&mut self, cx: &Context) {
+        let selected = match cx.selected() {
+            Some(Selection::Change(change)) if cx.is_detail_open() && self.source.engine().is_some() => Some(change),
+            _ => None,
+        };
+        self.version += u64::from(self.change_diff.poll(selected, &self.wake));
+    }
+
+    /// Adds a file's diff to the details of its change.
+    pub(super) fn with_diff(&self, mut detail: Detail, change: &Change) -> Detail {
+        // The details get about half of the pane.
+        let rows = usize::from(self.size.rows / 2).saturating_sub(detail.lines.len());
+        detail.lines.extend(self.change_diff.lines(change, rows));
+        detail
+    }
 }

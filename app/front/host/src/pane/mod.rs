@@ -148,6 +148,7 @@ struct HostView {
     dashboard: dashboard::DashboardCache,
     services: OnceCell<Table>,
     files_request: Option<service_files::FilesRequest>,
+    change_diff: crate::files::ChangeDiffRequest,
     requests: live::Requests,
     logs: logs::LogLookups,
     /// The finding to select once the state at its time is loaded.
@@ -197,6 +198,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         dashboard: dashboard::DashboardCache::default(),
         services: OnceCell::new(),
         files_request: None,
+        change_diff: crate::files::ChangeDiffRequest::default(),
         requests: live::Requests::default(),
         logs: logs::LogLookups::new(CulpritLog::shared(context)?),
         revealed: None,

@@ -155,6 +155,7 @@ impl View for HostView {
         self.select_revealed(cx);
         self.poll_requests(cx);
         self.poll_service_files(cx);
+        self.poll_change_diff(cx);
         self.finish_log_lookups(cx);
         self.update_followers(cx);
         for tab in [cx.main_tab(), cx.tab()] {
@@ -174,6 +175,7 @@ impl View for HostView {
     fn selection_changed(&mut self, cx: &mut Context) {
         self.update_followers(cx);
         self.poll_service_files(cx);
+        self.poll_change_diff(cx);
     }
 
     fn present(&self) -> TimeContext {
@@ -220,7 +222,7 @@ impl View for HostView {
     fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
         Some(match cx.selected()? {
             Selection::Item(item) => self.describe(self.lists.get(cx.tab())?.kind, item, self.state()?, width),
-            Selection::Change(change) => describe_change(change, self.state()?, width),
+            Selection::Change(change) => self.with_diff(describe_change(change, self.state()?, width), change),
         })
     }
 

@@ -17,6 +17,7 @@ use qd_pane::{
 use qd_redact::Redactor;
 
 use super::{HostData, incidents};
+use crate::files::FileWatch;
 
 /// For how long after a time its sample may still arrive, and the pause between attempts to load it.
 const SAMPLE_DELAY: Duration = Duration::from_secs(30);
@@ -47,11 +48,12 @@ impl Publisher {
     }
 
     /// Uses the oldest pane that is recorded, or else the oldest one. Returns why the update could not be stored.
-    fn publish(&self, update: &Update) -> Option<String> {
+    fn publish(&self, update: &Update, files: &FileWatch) -> Option<String> {
         self.list_incidents(update);
         let outlets = self.outlets.lock().clone();
         let recorded = outlets.iter().find(|outlet| outlet.recorder().is_some());
         let outlet = recorded.or(outlets.first())?;
+        files.observe(&update.state, self.history.window(update.state.sample.time), outlet);
         let recorder = outlet.recorder();
         let stored = self
             .history
@@ -79,6 +81,7 @@ impl Publisher {
 struct SharedEngine {
     handle: EngineGuard<HostEngine>,
     publisher: Arc<Publisher>,
+    files: Arc<FileWatch>,
 }
 
 impl SharedEngine {
@@ -87,7 +90,11 @@ impl SharedEngine {
         let publisher = Arc::new(Publisher::default());
         publisher.outlets.lock().push(Arc::clone(context.outlet));
         let (mut config, observer) = (HostConfig::default(), Arc::clone(&publisher));
-        config.observer = Some(Arc::new(move |update: &Update| observer.publish(update)));
+        let files = FileWatch::start(Arc::clone(&context.wake));
+        let watch = Arc::clone(&files);
+        config.observer = Some(Arc::new(move |update: &Update| observer.publish(update, &watch)));
+        let watch = Arc::clone(&files);
+        config.container_observer = Some(Arc::new(move |containers| watch.set_containers(containers)));
         let observer = Arc::clone(&publisher);
         config.change_observer = Some(Arc::new(move |changes| observer.history.set_changes(changes)));
         let observer = Arc::clone(&publisher);
@@ -97,7 +104,11 @@ impl SharedEngine {
             .start::<HostEngine>(SourceId::new("host"), config, Policy::default())
             .map_err(refused)?;
         let handle = EngineGuard::new(handle, Arc::clone(&context.wake), Policy::default().stop_deadline);
-        Ok(Self { handle, publisher })
+        Ok(Self {
+            handle,
+            publisher,
+            files,
+        })
     }
 }
 
@@ -119,6 +130,10 @@ impl LiveSource {
         }
         drop(outlets);
         Ok(source)
+    }
+
+    pub(super) fn files(&self) -> Arc<FileWatch> {
+        Arc::clone(&self.engine.files)
     }
 
     pub(super) fn handle(&self) -> &EngineHandle<HostEngine> {

@@ -109,6 +109,14 @@ impl HostSource {
         }
     }
 
+    /// Returns the watch over services' files. A replay has none.
+    pub(crate) fn files(&self) -> Option<Arc<crate::files::FileWatch>> {
+        match &self.origin {
+            Origin::Live(live) => Some(live.files()),
+            Origin::Replay(_) => None,
+        }
+    }
+
     /// Returns the end of the recording in a replay.
     pub(crate) fn end(&self) -> Option<Timestamp> {
         match &self.origin {
