@@ -117,8 +117,8 @@ pub(super) enum HostCommand {
     /// Print what changed in the last 24 hours or --since a time: packages, files under /etc, starts, restarts, boots,
     /// logins and steps of the clock
     Changes(ChangesArgs),
-    /// Print a redacted Markdown page for a ticket: findings, changes, and what could not be seen; with --since or
-    /// --until, the incidents in the logs and their timeline
+    /// Print a redacted Markdown page for a ticket: the latest outage with its impact, cause and timeline, then the
+    /// findings, changes, and what could not be seen; with --since or --until, the incidents in the logs and their timeline
     Report {
         #[command(flatten)]
         source: ReportArgs,

@@ -27,7 +27,11 @@ pub(super) fn failure(name: &Path, cause: impl Display) -> Failure {
 
 /// Loads any of the three, at a time or else at its end.
 pub(super) fn load(name: &Path, at: Option<&str>) -> Result<Examination, Failure> {
-    let file = InputFile::open_recording(name)?;
+    load_from(name, &InputFile::open_recording(name)?, at)
+}
+
+/// Does the same as [`load`] for a file that is open already.
+pub(super) fn load_from(name: &Path, file: &InputFile, at: Option<&str>) -> Result<Examination, Failure> {
     let is_json = |input: &mut BufReader<File>| input.fill_buf().is_ok_and(|head| head.trim_ascii().starts_with(b"{"));
     let json = File::open(file.path()).map(BufReader::new).ok().take_if(is_json);
     match (json, at) {

@@ -2,11 +2,16 @@
 
 use std::path::Path;
 
-use qd_command::{Cli, Failure, ResultExt, filter, output, time::TimeArgs};
+use qd_command::{Cli, Failure, ResultExt, filter, output, remote::InputFile, time::TimeArgs};
+use qd_diagnosis_store::HOST_STREAM;
 use qd_host::PostMortem;
 use qd_host_model::with_fields;
-use qd_pane::{Refused, service::ReportSource};
-use qd_recorder::Redaction;
+use qd_host_write_up::{Sources, write_up};
+use qd_pane::{
+    Refused,
+    service::{BundleTime, ReportSource, WriteUpRequest},
+};
+use qd_recorder::{Reader, Redaction};
 use qd_why::{Outcome, Question};
 
 use super::{
@@ -16,13 +21,66 @@ use super::{
     sampling::{self, Examination},
 };
 
-pub(crate) const SOURCE: ReportSource = ReportSource::new(|past, rules| {
-    let host = match past {
-        Some((bundle, at)) => files::load(bundle, Some(&at.to_string())).map_err(|failure| Refused(failure.text))?,
-        None => sampling::diagnose_in_server(),
+pub(crate) const SOURCE: ReportSource =
+    ReportSource::new(|past, rules| Ok(render(&examine_in_server(past)?, rules))).with_write_up(write_up_in_server);
+
+fn examine_in_server(past: Option<BundleTime<'_>>) -> Result<Examination, Refused> {
+    match past {
+        Some((bundle, at)) => files::load(bundle, Some(&at.to_string())).map_err(|failure| Refused(failure.text)),
+        None => Ok(sampling::diagnose_in_server()),
+    }
+}
+
+fn write_up_in_server(request: &WriteUpRequest<'_>, rules: &Redaction) -> Result<String, Refused> {
+    let host = examine_in_server(request.past)?;
+    // An outage goes on after the time cursor, and so do its changes.
+    let latest = qd_host::feed::latest();
+    let mut sources = Sources::default();
+    sources.recording = request.recording;
+    sources.present = host
+        .facts
+        .window()
+        .filter(|_| request.past.is_none())
+        .map(|window| &**window);
+    sources.changes = latest.as_ref().map_or(&*host.changes, |latest| &*latest.changes);
+    sources.now = filter::now().at;
+    sources.since = request.range.map(|(from, _)| from);
+    sources.cursor = request.range.map(|(_, to)| to).or(request.past.map(|(_, at)| at));
+    sources.bundle_start = request.bundle_start;
+    Ok(write_up(&sources, &render(&host, rules), rules.redactor()))
+}
+
+/// Returns the write-up of `--file`, or else of the session in whose shell the command runs.
+fn write_up_in_command(args: &ReportArgs, outer: &HostArgs, rules: &Redaction) -> Result<String, Failure> {
+    let file = args
+        .file
+        .as_deref()
+        .map(|name| Ok::<_, Failure>((name, InputFile::open_recording(name)?)));
+    let file = file.transpose()?;
+    let host = match &file {
+        Some((name, file)) => files::load_from(name, file, args.at.as_deref())?,
+        None => examine(args, outer)?,
     };
-    Ok(render(&host, rules))
-});
+    let path = match &file {
+        Some((_, file)) => Some(file.path().to_owned()),
+        None => qd_command::service::flushed_recording(),
+    };
+    // A file of facts is no recording.
+    let reader = path.and_then(|path| Reader::open(&path).ok());
+    let time = host.state.sample.time;
+    let mut sources = Sources::default();
+    sources.recording = reader.as_ref().map(Ok);
+    sources.changes = &host.changes;
+    sources.now = time;
+    match reader.as_ref().filter(|_| args.at.is_some()) {
+        Some(reader) => {
+            let end = qd_diagnosis_store::last_time(reader, HOST_STREAM).map_err(Failure::failed)?;
+            (sources.now, sources.cursor) = (end.unwrap_or(time), Some(time));
+        }
+        None => sources.present = host.facts.window().map(|window| &**window),
+    }
+    Ok(write_up(&sources, &render(&host, rules), rules.redactor()))
+}
 
 fn render(host: &Examination, rules: &Redaction) -> String {
     qd_host::report_with_facts(&host.state, &host.facts, &host.changes, rules.redactor())
@@ -119,7 +177,7 @@ pub(super) fn print_report(
         }
         return write(post_mortem(time)?.render(rules.redactor()));
     }
-    write(render(&examine(args, outer)?, &rules))
+    write(write_up_in_command(args, outer, &rules)?)
 }
 
 pub(super) fn print_facts(cli: &Cli, args: &ReportArgs, outer: &HostArgs) -> Result<(), Failure> {

@@ -1,0 +1,113 @@
+//! Chooses among the causes that the ranking has named during one outage.
+//!
+//! Neither the first nor the last will do. An outage starts with a symptom whose cause is found later, and ends with the
+//! errors that are left after its repair, or with the restart that repairs it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use qd_core::{TimeContext, Timestamp};
+use qd_diagnosis::{Diagnosis, Entity, Role, Step};
+
+const MAX_CANDIDATES: usize = 256;
+/// A diagnosis counts for the time since the window before it, within these bounds.
+const MIN_WEIGHT: Duration = Duration::from_secs(1);
+const MAX_WEIGHT: Duration = Duration::from_secs(60);
+/// A stop that comes this much later than the errors did not start them.
+const MAX_CAUSE_DELAY: Duration = Duration::from_secs(10);
+
+/// The rule and the entity of a condition. Its key may change with each pid.
+pub(crate) type ConditionId = (String, Entity);
+
+pub(crate) fn condition_id(step: &Step) -> ConditionId {
+    (step.condition.rule.clone(), step.entity.clone())
+}
+
+/// The diagnoses whose causes differ only in their figures.
+#[derive(Debug)]
+struct Candidate {
+    /// How long it was the cause.
+    held: Duration,
+    /// The latest of those with the longest chain of effects.
+    diagnosis: Diagnosis,
+}
+
+#[derive(Debug)]
+pub(crate) struct CauseTally {
+    first: Diagnosis,
+    /// By cause, and by its headline without digits.
+    candidates: BTreeMap<(ConditionId, String), Candidate>,
+    /// The conditions that the ranking has made effects of each cause.
+    effects: BTreeMap<ConditionId, BTreeSet<ConditionId>>,
+    /// The time of the latest window, and its weight.
+    last: Option<(Timestamp, Duration)>,
+}
+
+fn chain(diagnosis: &Diagnosis) -> impl Iterator<Item = &Step> {
+    diagnosis.effects.iter().filter(|step| step.is_on_path())
+}
+
+/// Returns whether a cause is a stop in the middle of the errors, as a restart is.
+fn is_later_stop(cause: &Step, effect: &Step) -> bool {
+    let is_stop = cause.condition.is_down || cause.condition.role == Role::Latent;
+    is_stop && !cause.condition.began_earlier && cause.since > effect.since.after(MAX_CAUSE_DELAY)
+}
+
+impl CauseTally {
+    pub(crate) fn new(first: &Diagnosis) -> Self {
+        Self {
+            first: first.clone(),
+            candidates: BTreeMap::new(),
+            effects: BTreeMap::new(),
+            last: None,
+        }
+    }
+
+    pub(crate) fn add(&mut self, diagnosis: &Diagnosis, now: Timestamp, clock: &TimeContext) {
+        let weight = match self.last {
+            Some((time, weight)) if time == now => weight,
+            Some((time, _)) => now.since(time).clamp(MIN_WEIGHT, MAX_WEIGHT),
+            None => MIN_WEIGHT,
+        };
+        self.last = Some((now, weight));
+        let cause = &diagnosis.cause;
+        let wording = cause.headline("", clock).replace(|c: char| c.is_ascii_digit(), "");
+        let key = (condition_id(cause), wording);
+        if self.candidates.len() >= MAX_CANDIDATES && !self.candidates.contains_key(&key) {
+            return;
+        }
+        let explained = chain(diagnosis).filter(|effect| !is_later_stop(cause, effect));
+        let others = explained.map(condition_id).filter(|effect| *effect != key.0);
+        self.effects.entry(key.0.clone()).or_default().extend(others);
+        let candidate = self.candidates.entry(key).or_insert_with(|| Candidate {
+            held: Duration::ZERO,
+            diagnosis: diagnosis.clone(),
+        });
+        // A condition that has ceased is only waiting for its recovery to last.
+        if cause.until.is_none() {
+            candidate.held += weight;
+            if chain(diagnosis).count() >= chain(&candidate.diagnosis).count() {
+                candidate.diagnosis.clone_from(diagnosis);
+            }
+        }
+    }
+
+    /// Returns how long a condition, or one that it explains, was the cause.
+    fn explained_time(&self, cause: &ConditionId) -> Duration {
+        let is_explained =
+            |id: &ConditionId| id == cause || self.effects.get(cause).is_some_and(|all| all.contains(id));
+        let explained = self.candidates.iter().filter(|((id, _), _)| is_explained(id));
+        explained.map(|(_, candidate)| candidate.held).sum()
+    }
+
+    /// Returns the cause that explains most of the outage, in the words that have its reason and were true for longest.
+    pub(crate) fn best(&self) -> &Diagnosis {
+        let best = self.candidates.iter().max_by_key(|((id, _), candidate)| {
+            let has_reason = candidate.diagnosis.cause.condition.reason.is_some();
+            (self.explained_time(id), has_reason, candidate.held)
+        });
+        best.map_or(&self.first, |(_, candidate)| &candidate.diagnosis)
+    }
+}

@@ -1,0 +1,298 @@
+//! The sections of the write-up, and their sentences.
+
+use std::time::Duration;
+
+use qd_core::{Record, Timestamp};
+use qd_diagnosis::{Entity, Role};
+use qd_host_model::ChangeKind;
+
+use crate::{
+    Sources,
+    outage::{Outage, Status, Victim, service_name},
+    replay::{Origin, Replay},
+    text::{Formatter, duration},
+    timeline::{Entry, Kind, Timeline},
+};
+
+const MAX_TITLE_NAMES: usize = 3;
+const MAX_IMPACTS: usize = 5;
+const MAX_OTHER_OUTAGES: usize = 10;
+const MAX_EVIDENCE_LINES: usize = 12;
+/// Logs round their times down, so a change may be dated this much after the failures that follow it.
+const TIME_TOLERANCE: Duration = Duration::from_secs(1);
+/// A first check this long after the start has missed a part of the outage.
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(60);
+
+pub(crate) struct Page<'a> {
+    pub(crate) format: Formatter<'a>,
+    pub(crate) sources: &'a Sources<'a>,
+    pub(crate) replay: &'a Replay<'a>,
+    pub(crate) records: &'a [Record],
+    /// What could not be read, a sentence each.
+    pub(crate) gaps: &'a [String],
+}
+
+/// Joins names as in `a, b and c`.
+fn join_names(mut names: Vec<String>) -> String {
+    match names.pop() {
+        Some(last) if !names.is_empty() => format!("{} and {last}", names.join(", ")),
+        last => last.unwrap_or_default(),
+    }
+}
+
+impl Page<'_> {
+    /// Returns the whole document. The first outage leads.
+    pub(crate) fn render(&self, outages: &[&Outage], host_report: &str) -> String {
+        let Some((lead, others)) = outages.split_first() else {
+            let notes = Timeline::from_notes(&self.format, self.records);
+            if notes.entries.is_empty() {
+                return host_report.to_owned();
+            }
+            return format!("{host_report}\n## Notes\n\n{}\n", notes.render());
+        };
+        let episodes = self.replay.episodes();
+        let timeline = Timeline::new(&self.format, lead, self.records, self.sources.changes, episodes);
+        let mut parts = vec![
+            format!("# Incident: {}", self.title(lead)),
+            self.summary(lead, &timeline),
+            "## Timeline".to_owned(),
+            timeline.render(),
+        ];
+        let evidence = lead.diagnosis().evidence(self.format.clock).join("\n");
+        if !evidence.is_empty() {
+            parts.push("## Evidence for the cause".to_owned());
+            parts.push(self.format.block("text", &evidence, MAX_EVIDENCE_LINES));
+        }
+        if !others.is_empty() {
+            parts.extend(["## Other incidents".to_owned(), self.others(others)]);
+        }
+        let gaps = self.gaps(lead).join("\n");
+        if !gaps.is_empty() {
+            parts.push("## Missing from this write-up".to_owned());
+            parts.push(self.format.block("text", &gaps, usize::MAX));
+        }
+        let time = self.format.date_time(self.sources.focus());
+        parts.push(format!("---\n\nAppendix: the state of the host at {time}."));
+        parts.push(host_report.to_owned());
+        parts.join("\n\n")
+    }
+
+    fn status(&self, outage: &Outage) -> Status {
+        outage.status(self.sources.now)
+    }
+
+    /// Returns the duration, which is a lower bound unless both ends were seen.
+    fn length(&self, outage: &Outage) -> String {
+        let length = duration(outage.last_harm.since(outage.since));
+        let is_exact = !outage.began_earlier && matches!(self.status(outage), Status::Ended | Status::Running);
+        if is_exact { length } else { format!("at least {length}") }
+    }
+
+    fn title(&self, outage: &Outage) -> String {
+        let victims = outage.victims_from_outside();
+        let shown = victims.iter().take(MAX_TITLE_NAMES);
+        let mut names = Vec::from_iter(shown.map(|(_, victim)| self.format.code(&victim.name)));
+        if let more @ 1.. = victims.len().saturating_sub(MAX_TITLE_NAMES) {
+            names.push(format!("{more} more"));
+        }
+        let (length, is_running) = (self.length(outage), outage.is_running(self.sources.now));
+        if names.is_empty() {
+            let subject = self
+                .format
+                .code(&service_name(&outage.diagnosis().cause, outage.origin));
+            let verb = if is_running { "has had" } else { "had" };
+            return format!("{subject} {verb} a problem for {length}");
+        }
+        let verb = match (is_running, names.len()) {
+            (false, _) => "failed",
+            (true, 1) => "has been failing",
+            (true, _) => "have been failing",
+        };
+        format!("{} {verb} for {length}", join_names(names))
+    }
+
+    fn summary(&self, outage: &Outage, timeline: &Timeline<'_>) -> String {
+        let items = [
+            ("Impact", Some(self.impact(outage))),
+            ("Duration", Some(self.period(outage))),
+            ("Cause", Some(self.cause(outage))),
+            ("Changed before", change_before(outage, timeline)),
+            ("Status", Some(self.outcome(outage, timeline))),
+            ("Where", Some(self.location(outage))),
+        ];
+        let line = |(label, text): (&str, Option<String>)| Some(format!("- **{label}:** {}.", text?));
+        Vec::from_iter(items.into_iter().filter_map(line)).join("\n")
+    }
+
+    fn impact(&self, outage: &Outage) -> String {
+        let victims = outage.victims_from_outside();
+        if victims.is_empty() {
+            return "not known. No service was seen to fail".to_owned();
+        }
+        let shown = victims.iter().take(MAX_IMPACTS);
+        let mut sentences = Vec::from_iter(shown.map(|(entity, victim)| self.victim_impact(outage, entity, victim)));
+        if let more @ 1.. = victims.len().saturating_sub(MAX_IMPACTS) {
+            sentences.push(format!("Further services affected: {more}"));
+        }
+        if !outage.fails_requests() {
+            sentences.push("The number of failed requests is not known".to_owned());
+        }
+        sentences.join(". ")
+    }
+
+    fn victim_impact(&self, outage: &Outage, entity: &Entity, victim: &Victim) -> String {
+        let name = self.format.code(&victim.name);
+        let (count, percent) = (victim.requests.minimum(), victim.requests.percent(outage.last_harm));
+        match percent {
+            Some(100) => return format!("{name} failed all of its requests, at least {count} in total"),
+            Some(percent) => {
+                return format!("{name} failed about {percent} % of its requests, at least {count} in total");
+            }
+            None if count > 0 => return format!("{name} failed at least {count} of its requests"),
+            None => {}
+        }
+        let steps = || outage.diagnosis().victims().filter(|step| step.entity == *entity);
+        if steps().any(|step| step.condition.is_down) {
+            return format!("{name} could not serve its clients");
+        }
+        match steps().next() {
+            Some(step) if step.depth > 0 || outage.origin == Origin::Cluster => {
+                let summary = step.condition.impact.as_ref().unwrap_or(&step.condition.summary);
+                self.format.code(&summary.render(step.name(), self.format.clock))
+            }
+            Some(_) => format!("{name} had errors"),
+            None => format!("{name} was affected for a part of the time"),
+        }
+    }
+
+    fn period(&self, outage: &Outage) -> String {
+        let earlier = if outage.began_earlier { " or earlier" } else { "" };
+        let start = format!("{}{earlier}", self.format.date_time(outage.since));
+        let (length, end) = (
+            self.length(outage),
+            self.format.time_after(outage.last_harm, outage.since),
+        );
+        let period = match self.status(outage) {
+            Status::Running => format!("{length} so far, since {start}"),
+            Status::Ended => format!("{length}, from {start} to {end}"),
+            Status::EndedBy(_) | Status::Unobserved => format!("{length}, from {start} to {end} or later"),
+        };
+        match outage.relapses {
+            0 => period,
+            1 => format!("{period}, with a pause"),
+            count => format!("{period}, with {count} pauses"),
+        }
+    }
+
+    fn cause(&self, outage: &Outage) -> String {
+        let cause = &outage.diagnosis().cause;
+        let headline = self.format.code(&cause.headline(&cause.subject(), self.format.clock));
+        if cause.condition.role == Role::Symptom {
+            format!("{headline}. No deeper cause was found")
+        } else {
+            headline
+        }
+    }
+
+    /// Returns whether the outage is over, with the last repair and the check after it.
+    fn outcome(&self, outage: &Outage, timeline: &Timeline<'_>) -> String {
+        let time = |time: Timestamp| self.format.time_after(time, outage.since);
+        let status = self.status(outage);
+        let state = match status {
+            Status::Running => format!("still going on at {}", time(outage.last_seen)),
+            Status::Ended => format!("over since {}", time(outage.last_harm)),
+            Status::EndedBy(end) => format!("over. It ended between {} and {}", time(outage.last_harm), time(end)),
+            Status::Unobserved => format!(
+                "not known. It was still going on at {}, when it was last checked",
+                time(outage.last_seen)
+            ),
+        };
+        let end = match status {
+            Status::Ended => outage.last_seen,
+            Status::EndedBy(end) => end,
+            Status::Running | Status::Unobserved => self.sources.now,
+        };
+        let during = || timeline.entries.iter().filter(|entry| entry.time > outage.since);
+        let last_of = |kind| during().rfind(|entry| entry.kind == kind && entry.is_success && entry.time <= end);
+        let repair = last_of(Kind::Action).or_else(|| last_of(Kind::RelatedChange));
+        let check = during().rfind(|entry| entry.kind == Kind::Recovery);
+        let check = check.filter(|check| repair.is_none_or(|repair| check.time >= repair.time));
+        let mut sentences = vec![state];
+        sentences.extend(repair.map(|entry| format!("The last change was {} at {}", entry.text, time(entry.time))));
+        sentences.extend(check.map(|entry| format!("The check at {} found {}", time(entry.time), entry.text)));
+        // Findings end only once their harm has stayed away for some seconds.
+        if status == Status::Running && check.is_some_and(|check| check.is_success) {
+            sentences[0] = format!("its findings had not ended yet at {}", time(outage.last_seen));
+        }
+        sentences.join(". ")
+    }
+
+    fn location(&self, outage: &Outage) -> String {
+        let noun = match outage.origin {
+            Origin::Host => "host",
+            Origin::Cluster => "Kubernetes",
+        };
+        let place = format!("{noun} {}", self.format.code(&outage.scope));
+        match &outage.recorded_id {
+            Some(id) => format!("{place}, incident {}", self.format.code(id)),
+            None => place,
+        }
+    }
+
+    fn others(&self, outages: &[&Outage]) -> String {
+        let line = |outage: &&Outage| {
+            let remark = match self.status(outage) {
+                Status::Unobserved => ", and is not known to be over",
+                _ => "",
+            };
+            let (start, title) = (self.format.date_time(outage.since), self.title(outage));
+            format!("- {start}: {title}{remark}. Cause: {}.", self.cause(outage))
+        };
+        let mut lines = Vec::from_iter(outages.iter().take(MAX_OTHER_OUTAGES).map(line));
+        if let more @ 1.. = outages.len().saturating_sub(MAX_OTHER_OUTAGES) {
+            lines.push(format!("\n{more} more not shown."));
+        }
+        lines.join("\n")
+    }
+
+    fn gaps(&self, outage: &Outage) -> Vec<String> {
+        let mut gaps = self.gaps.to_vec();
+        if outage.first_seen.since(outage.since) > MAX_DETECTION_TIME {
+            let time = self.format.date_time(outage.first_seen);
+            gaps.push(format!(
+                "The first record of this outage is from {time}. Earlier failures are not counted."
+            ));
+        }
+        if let Some(start) = self.sources.bundle_start.filter(|start| *start > outage.since) {
+            let time = self.format.date_time(start);
+            gaps.push(format!("The bundle begins at {time}, after the start of this outage."));
+        }
+        gaps
+    }
+}
+
+/// Returns the last change before the outage that a diagnosis cites, or that was made to one of its services.
+fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
+    let is_involved = |name: &String| {
+        let is_cited = outage.changes.iter().any(|change| change.subject == *name);
+        is_cited
+            || outage
+                .diagnosis()
+                .steps()
+                .any(|step| step.is_on_path() && step.name() == name)
+    };
+    let is_related = |entry: &&Entry| {
+        let is_change = matches!(
+            entry.kind,
+            Kind::Action | Kind::RelatedChange | Kind::Change(ChangeKind::Package)
+        );
+        let is_earlier = entry.time <= outage.since.after(TIME_TOLERANCE);
+        is_change && is_earlier && entry.is_success && entry.subjects.iter().any(is_involved)
+    };
+    let related = timeline.entries.iter().filter(is_related);
+    // The edit of a file says more than the restart that made it active.
+    let is_file = |entry: &Entry| entry.subjects.iter().any(|subject| subject.starts_with('/'));
+    let entry = related.max_by_key(|entry| (is_file(entry), entry.time))?;
+    let lead = duration(outage.since.since(entry.time));
+    Some(format!("{}, {lead} earlier", entry.text))
+}

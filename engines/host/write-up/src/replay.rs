@@ -1,0 +1,165 @@
+//! Diagnoses a series of windows, and follows their outages and findings.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use qd_core::{Severity, TimeContext, Timestamp};
+use qd_diagnosis::{Diagnosis, IncidentTracker, Window, diagnose};
+
+use crate::{
+    cause::{ConditionId, condition_id},
+    impact::RequestHistory,
+    outage::Outage,
+};
+
+/// The recorded facts of a host are current if they are at most this old.
+const MAX_WINDOW_AGE: Duration = Duration::from_secs(15);
+/// The limit for one host or cluster, of outages and of findings.
+const MAX_ITEMS: usize = 4096;
+
+/// The type of a window's scope.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    Host,
+    Cluster,
+}
+
+/// One uninterrupted time during which a warning or error held.
+#[derive(Debug)]
+pub(crate) struct Episode {
+    pub(crate) id: ConditionId,
+    pub(crate) severity: Severity,
+    /// The headline with which it began.
+    pub(crate) headline: String,
+    pub(crate) since: Timestamp,
+    pub(crate) last_held: Timestamp,
+    pub(crate) has_ended: bool,
+}
+
+/// The history of one host or cluster.
+#[derive(Default)]
+struct Scope {
+    /// Decides which diagnoses are one incident. The recorded IDs change with each start of an engine.
+    tracker: IncidentTracker,
+    last_time: Option<Timestamp>,
+    outages: Vec<Outage>,
+    episodes: Vec<Episode>,
+    requests: RequestHistory,
+}
+
+pub(crate) struct Replay<'a> {
+    clock: &'a TimeContext,
+    scopes: BTreeMap<(Origin, String), Scope>,
+}
+
+impl<'a> Replay<'a> {
+    pub(crate) fn new(clock: &'a TimeContext) -> Self {
+        Self {
+            clock,
+            scopes: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the next window of its scope.
+    pub(crate) fn add(&mut self, origin: Origin, window: &Window) {
+        let scope = self.scopes.entry((origin, window.scope.clone())).or_default();
+        let report = diagnose(std::slice::from_ref(window));
+        scope.tracker.update(&report, window);
+        scope.requests.add(window);
+        for diagnosis in report.diagnoses.iter().filter(|diagnosis| diagnosis.is_outage()) {
+            scope.observe_outage(origin, diagnosis, window, self.clock);
+        }
+        for outage in &mut scope.outages {
+            outage.finish_window(window, &scope.requests);
+        }
+        scope.follow_findings(&report.diagnoses, window.end, self.clock);
+        scope.last_time = Some(window.end);
+    }
+
+    pub(crate) fn has_recent_host_window(&self, now: Timestamp) -> bool {
+        let hosts = self.scopes.iter().filter(|((origin, _), _)| *origin == Origin::Host);
+        let mut times = hosts.filter_map(|(_, scope)| scope.last_time);
+        times.any(|time| now.since(time) <= MAX_WINDOW_AGE)
+    }
+
+    /// Returns each outage once. Two panes may have checked a namespace and its whole cluster.
+    pub(crate) fn outages(&self) -> Vec<&Outage> {
+        let mut all = Vec::from_iter(self.scopes.values().flat_map(|scope| &scope.outages));
+        all.sort_by_key(|outage| std::cmp::Reverse(outage.last_seen));
+        let mut distinct = Vec::<&Outage>::new();
+        for outage in all {
+            if !distinct.iter().any(|known| known.is_other_view_of(outage)) {
+                distinct.push(outage);
+            }
+        }
+        distinct
+    }
+
+    pub(crate) fn episodes(&self) -> impl Iterator<Item = &Episode> {
+        self.scopes.values().flat_map(|scope| &scope.episodes)
+    }
+}
+
+impl Scope {
+    fn observe_outage(&mut self, origin: Origin, diagnosis: &Diagnosis, window: &Window, clock: &TimeContext) {
+        let finding = self.tracker.finding(&diagnosis.cause.condition);
+        let incident = finding.and_then(|finding| finding.incident.clone()).unwrap_or_default();
+        let previous_time = self.last_time.unwrap_or(window.end);
+        let mut latest_first = self.outages.iter_mut().rev();
+        match latest_first.find(|outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end)) {
+            Some(outage) => outage.observe(diagnosis, window, clock),
+            None => {
+                let mut outage = Outage::new(origin, incident, diagnosis, window);
+                // The errors of a log keep their start across a pause of some minutes.
+                let earlier = self.outages.iter().filter(|old| old.shares_victim(diagnosis));
+                if earlier.map(|old| old.last_harm).max() >= Some(outage.since) {
+                    outage.start_at(window.end);
+                }
+                outage.observe(diagnosis, window, clock);
+                self.outages.push(outage);
+                self.outages.drain(..self.outages.len().saturating_sub(MAX_ITEMS));
+            }
+        }
+    }
+
+    /// Begins an episode for each new cause. One that has become the effect of another continues.
+    fn follow_findings(&mut self, diagnoses: &[Diagnosis], now: Timestamp, clock: &TimeContext) {
+        let problems = || diagnoses.iter().filter(|found| found.severity >= Severity::Warn);
+        let steps = problems().flat_map(Diagnosis::steps);
+        let held = BTreeMap::from_iter(steps.map(|step| (condition_id(step), step.until.unwrap_or(now))));
+        let mut open = BTreeSet::new();
+        for episode in self.episodes.iter_mut().filter(|episode| !episode.has_ended) {
+            match held.get(&episode.id) {
+                Some(time) => {
+                    episode.last_held = episode.last_held.max(*time);
+                    open.insert(episode.id.clone());
+                }
+                None => episode.has_ended = true,
+            }
+        }
+        for diagnosis in problems() {
+            let id = condition_id(&diagnosis.cause);
+            if !open.insert(id.clone()) {
+                continue;
+            }
+            // A relapse keeps the finding's start.
+            let is_relapse = |old: &Episode| old.id == id && old.last_held >= diagnosis.since;
+            let since = if self.episodes.iter().any(is_relapse) {
+                now
+            } else {
+                diagnosis.since.max(diagnosis.cause.since)
+            };
+            self.episodes.push(Episode {
+                id,
+                severity: diagnosis.severity,
+                headline: diagnosis.headline(clock),
+                since,
+                last_held: diagnosis.cause.until.unwrap_or(now).max(since),
+                has_ended: false,
+            });
+        }
+        self.episodes.drain(..self.episodes.len().saturating_sub(MAX_ITEMS));
+    }
+}

@@ -1,0 +1,259 @@
+use std::sync::Arc;
+
+use qd_core::{Instant, Mono, Record, Severity, SourceId};
+use qd_diagnosis::{Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, Requests, Role, build};
+
+use super::*;
+
+/// 2027-01-15 08:00:00 UTC.
+const START: Timestamp = Timestamp(1_800_000_000_000_000_000);
+
+fn at(second: u64) -> Timestamp {
+    START.after(Duration::from_secs(second))
+}
+
+fn fact(service: &str, since: u64, detail: Detail) -> Arc<Fact> {
+    Arc::new(Fact::new(Entity::new(EntityKind::Unit, service), at(since), detail))
+}
+
+fn condition(rule: &str, role: Role, summary: &str) -> Condition {
+    build!(Condition {
+        rule: rule.to_owned(),
+        key: rule.to_owned(),
+        role,
+        severity: Severity::Error,
+        summary: summary.to_owned().into(),
+    })
+}
+
+/// Returns the errors of `shop`, which are an effect of the rules `full` and `stopped` while those hold.
+fn errors(since: u64) -> Arc<Fact> {
+    let mut errors = condition("errors", Role::Symptom, "shop logs: write refused");
+    errors.causes = ["full", "stopped"]
+        .map(|rule| Link::new(rule, rule, Basis::Observed))
+        .into();
+    fact("shop", since, Detail::Condition(Arc::new(errors)))
+}
+
+fn full_store(since: u64) -> Arc<Fact> {
+    let full = condition("full", Role::Fault, "redis is full");
+    fact("redis", since, Detail::Condition(Arc::new(full)))
+}
+
+fn record(source: &str, second: u64, event: &str, body: &str, fields: &[(&'static str, &str)]) -> Record {
+    let time = Instant {
+        wall: at(second),
+        mono: Mono(0),
+    };
+    let mut record = Record::build(&SourceId::new(source), time, Severity::Info).field("event", event);
+    for (name, value) in fields {
+        record = record.field(*name, *value);
+    }
+    record.body(body).finish()
+}
+
+/// Returns the write-up at `now`, after a window for each of the seconds.
+fn render(
+    seconds: impl IntoIterator<Item = u64>,
+    now: u64,
+    records: &[Record],
+    facts: impl Fn(u64) -> Vec<Arc<Fact>>,
+) -> String {
+    let clock = TimeContext::utc(at(now));
+    let mut replay = Replay::new(&clock);
+    for second in seconds {
+        let window = build!(Window {
+            scope: "web1".to_owned(),
+            end: at(second),
+            facts: facts(second),
+        });
+        replay.add(Origin::Host, &window);
+    }
+    let sources = Sources {
+        now: at(now),
+        ..Sources::default()
+    };
+    let page = Page {
+        format: Formatter {
+            rules: &Redactor::default(),
+            clock: &clock,
+        },
+        sources: &sources,
+        replay: &replay,
+        records,
+        gaps: &[],
+    };
+    page.render(&select(replay.outages(), &sources, START), "# Host report\n")
+}
+
+fn errors_during(seconds: std::ops::RangeInclusive<u64>) -> impl Fn(u64) -> Vec<Arc<Fact>> {
+    move |second| Vec::from_iter(seconds.contains(&second).then(|| errors(*seconds.start())))
+}
+
+#[track_caller]
+fn assert_has(page: &str, parts: &[&str]) {
+    let mut rest = page;
+    for part in parts {
+        let (_, after) = rest
+            .split_once(part)
+            .unwrap_or_else(|| panic!("no `{part}` in its place:\n{page}"));
+        rest = after;
+    }
+}
+
+#[test]
+fn an_ended_outage_keeps_the_cause_that_was_known_only_briefly() {
+    let page = render(0..400, 400, &[], |second| {
+        let mut facts = errors_during(10..=130)(second);
+        facts.extend((90..100).contains(&second).then(|| full_store(90)));
+        facts
+    });
+    assert_has(
+        &page,
+        &[
+            "# Incident: `shop` failed for 2m\n",
+            "The number of failed requests is not known.",
+            "2m, from 2027-01-15 08:00:10 UTC to 08:02:10.",
+            "**Cause:** `redis is full`.",
+            "over since 08:02:10",
+            "# Host report",
+        ],
+    );
+}
+
+#[test]
+fn the_restart_that_repairs_is_not_the_cause() {
+    let page = render(0..200, 200, &[], |second| {
+        let mut facts = errors_during(10..=130)(second);
+        let mut stopped = condition("stopped", Role::Fault, "shop has exited");
+        stopped.is_down = true;
+        let stopped = fact("shop", 126, Detail::Condition(Arc::new(stopped)));
+        facts.extend((126..=130).contains(&second).then_some(stopped));
+        facts
+    });
+    assert_has(
+        &page,
+        &["**Cause:** `shop logs: write refused`. No deeper cause was found."],
+    );
+}
+
+#[test]
+fn overlapping_counts_of_requests_are_not_added() {
+    // For three minutes, three of four requests a second fail.
+    let page = render(0..300, 300, &[], |second| {
+        let counted = second - second % 10;
+        let failing = counted.min(180).saturating_sub(counted.saturating_sub(60));
+        let requests = build!(Requests {
+            failed: 3 * failing,
+            succeeded: failing + 4 * counted.saturating_sub(180),
+        });
+        let mut facts = errors_during(0..=180)(second);
+        facts.push(fact("shop", counted, Detail::Serves(requests)));
+        facts
+    });
+    assert_has(
+        &page,
+        &["`shop` failed about 75 % of its requests, at least 540 in total."],
+    );
+}
+
+#[test]
+fn an_outage_is_over_only_if_a_check_saw_that() {
+    let running = errors_during(10..=1000);
+    assert_has(
+        &render(0..=70, 70, &[], &running),
+        &["has been failing for 1m", "still going on at 08:01:10"],
+    );
+    assert_has(
+        &render(0..=70, 900, &[], &running),
+        &["for at least 1m", "**Status:** not known."],
+    );
+    let paused = render((0..=70).chain([600]), 600, &[], errors_during(10..=70));
+    assert_has(&paused, &["It ended between 08:01:10 and 08:10:00"]);
+    let blind = render(0..300, 300, &[], |second| match second {
+        ..=70 => running(second),
+        _ => vec![fact(
+            "",
+            71,
+            Detail::Coverage(Coverage::hidden("logs", "denied".to_owned())),
+        )],
+    });
+    assert_has(&blind, &["**Status:** not known."]);
+}
+
+#[test]
+fn flaps_are_one_line_and_a_later_outage_leads() {
+    let page = render(0..900, 900, &[], |second| match second {
+        ..30 => vec![errors(0)],
+        600..700 if second % 20 < 10 => vec![errors(600)],
+        _ => Vec::new(),
+    });
+    assert_has(
+        &page,
+        &[
+            "from 2027-01-15 08:10:00 UTC to 08:11:29, with 4 pauses.",
+            "## Other incidents\n\n- 2027-01-15 08:00:00 UTC: `shop` failed for 29s.",
+        ],
+    );
+    assert_eq!(page.matches("Error:").count(), 1, "{page}");
+}
+
+#[test]
+fn the_timeline_has_what_users_did_in_order() {
+    let file = [
+        ("file", "/etc/shop.ini"),
+        ("service", "shop"),
+        ("diff", "-port = 1\n+port = 2"),
+    ];
+    let records = [
+        record(
+            "session",
+            60,
+            "change",
+            "restarted shop",
+            &[("verb", "restart"), ("command", "kill 7")],
+        ),
+        record("host", 5, "file-changed", "/etc/shop.ini changed", &file),
+        record("session", 30, "note", "called Ann", &[]),
+        record("logs", 31, "note", "a line of a log", &[]),
+        record(
+            "session",
+            80,
+            "recovery",
+            "recovered: 0 of 40 requests fail",
+            &[("outcome", "recovered")],
+        ),
+    ];
+    let page = render(0..100, 100, &records, errors_during(10..=61));
+    assert_has(
+        &page,
+        &[
+            "**Changed before:** `/etc/shop.ini changed`, 5s earlier.",
+            "2027-01-15, UTC:\n\n- 08:00:05 Changed: `/etc/shop.ini changed`\n  ```diff\n  -port = 1\n  +port = 2\n  ```\n",
+            "- 08:00:10 Error: `shop logs: write refused`\n- 08:00:30 Note: `called Ann`\n",
+            "- 08:01:00 Action: `restarted shop`, with `kill 7`\n- 08:01:01 **The outage ends.**\n",
+            "- 08:01:20 Check: `recovered: 0 of 40 requests fail`\n",
+        ],
+    );
+    assert!(!page.contains("a line of a log"), "{page}");
+}
+
+#[test]
+fn notes_are_redacted_and_stay_text_after_the_host_report() {
+    let notes = [
+        record(
+            "session",
+            1,
+            "note",
+            "` <b>[a](http://a.test) password=hunter2hunter2",
+            &[],
+        ),
+        record("session", 2, "note", "one\n```\n# two\r# three", &[]),
+    ];
+    let page = render(0..5, 5, &notes, |_| Vec::new());
+    let expected = "# Host report\n\n## Notes\n\n2027-01-15, UTC:\n\n\
+        - 08:00:01 Note: `` ` <b>[a](http://a.test) password=[redacted] ``\n\
+        - 08:00:02 Note:\n  ````text\n  one\n  ```\n  # two\\r# three\n  ````\n";
+    assert_eq!(page, expected);
+    assert_eq!(render(0..5, 5, &[], |_| Vec::new()), "# Host report\n");
+}

@@ -1,0 +1,335 @@
+//! Merges the changes, findings, notes, commands and recoveries around an outage into one list.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+
+use qd_core::{Record, Severity, Timestamp, Value};
+use qd_host_model::{Change, ChangeKind};
+
+use crate::{
+    outage::{Outage, Status},
+    recording::{SESSION_SOURCE, field},
+    replay::Episode,
+    text::{Formatter, duration},
+};
+
+/// How long before an outage changes and notes are listed.
+pub(crate) const CHANGES_LEAD: Duration = Duration::from_secs(3600);
+/// The same for commands, starts and other findings, of which a busy hour has too many.
+const ACTIVITY_LEAD: Duration = Duration::from_secs(15 * 60);
+/// How long after it they are listed. Notes are listed up to the present.
+const AFTERMATH: Duration = Duration::from_secs(5 * 60);
+/// A finding that ends this close to the outage needs no line of its own.
+const END_TOLERANCE: Duration = Duration::from_secs(20);
+/// Two collectors date one change up to this far apart.
+const CHANGE_TOLERANCE: Duration = Duration::from_secs(60);
+const MAX_DIFF_LINES: usize = 40;
+
+/// The type of an entry. Entries of the same second have this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Shell,
+    Action,
+    /// A change with a diff, or one that a diagnosis cites.
+    RelatedChange,
+    Change(ChangeKind),
+    Start,
+    Finding,
+    Note,
+    End,
+    Recovery,
+}
+
+impl Kind {
+    /// Returns how many entries are listed, and the noun for the others.
+    fn limit(self) -> (usize, &'static str) {
+        match self {
+            Self::Change(_) => (8, "changes"),
+            Self::RelatedChange => (30, "changes"),
+            Self::Finding => (30, "starts and ends of findings"),
+            Self::Shell | Self::Action => (40, "commands"),
+            Self::Start | Self::Note | Self::End | Self::Recovery => (usize::MAX, "entries"),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) time: Timestamp,
+    pub(crate) kind: Kind,
+    label: &'static str,
+    /// Markdown without a line break.
+    pub(crate) text: String,
+    /// A code block that follows.
+    block: Option<String>,
+    /// The service or file that it is about.
+    pub(crate) subjects: Vec<String>,
+    /// Whether it reports a change that was made, or a recovery that was confirmed.
+    pub(crate) is_success: bool,
+}
+
+impl Entry {
+    fn new(time: Timestamp, kind: Kind, label: &'static str, text: String) -> Self {
+        Self {
+            time,
+            kind,
+            label,
+            text,
+            block: None,
+            subjects: Vec::new(),
+            is_success: true,
+        }
+    }
+}
+
+fn distance(a: Timestamp, b: Timestamp) -> Duration {
+    a.since(b).max(b.since(a))
+}
+
+/// Returns a record's entry. A line in a log can have the field `event` too, so each needs more than that.
+fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
+    let is_from_session = record.source().as_str() == SESSION_SOURCE;
+    let (body, service) = (record.body(), field(record, "service"));
+    let new = |kind, label| Entry::new(record.wall(), kind, label, format.code(body));
+    let mut entry = match field(record, "event")?.as_str() {
+        "note" if is_from_session => {
+            let mut entry = new(Kind::Note, "Note");
+            if body.trim().contains('\n') {
+                (entry.text, entry.block) = (String::new(), Some(format.block("text", body, usize::MAX)));
+            }
+            entry
+        }
+        "change" if record.get("verb").is_some() => {
+            let is_success = field(record, "status").is_none_or(|status| status == "0");
+            let mut entry = new(Kind::Action, if is_success { "Action" } else { "Failed action" });
+            if let Some(command) = field(record, "command").filter(|command| !body.contains(command.as_str())) {
+                entry.text = format!("{}, with {}", entry.text, format.code(&command));
+            }
+            // A test of the configuration changes nothing.
+            entry.is_success = is_success && field(record, "verb").is_none_or(|verb| verb != "test");
+            entry
+        }
+        "recovery" if is_from_session => {
+            let mut entry = new(Kind::Recovery, "Check");
+            if let Some(service) = &service {
+                entry.text = format.code(&format!("{service}: {body}"));
+            }
+            entry.is_success = field(record, "outcome")? == "recovered";
+            entry
+        }
+        "file-changed" if record.get("file").is_some() => new(Kind::RelatedChange, "Changed"),
+        "command-ended" => {
+            // Only a command that was typed in a shell has a duration.
+            let Value::Duration(lasted) = record.get("duration")? else {
+                return None;
+            };
+            Entry::new(record.wall().before(*lasted), Kind::Shell, "Shell", format.code(body))
+        }
+        _ => return None,
+    };
+    if let Some(diff) = field(record, "diff") {
+        entry.block = Some(format.block("diff", &diff, MAX_DIFF_LINES));
+    }
+    entry.subjects.extend(service.into_iter().chain(field(record, "file")));
+    Some(entry)
+}
+
+/// The entries around one outage, oldest first.
+pub(crate) struct Timeline<'a> {
+    format: &'a Formatter<'a>,
+    pub(crate) entries: Vec<Entry>,
+    /// The number of entries that exceeded a limit, by their noun.
+    omitted: BTreeMap<&'static str, usize>,
+}
+
+impl<'a> Timeline<'a> {
+    /// Lists only the notes among the records.
+    pub(crate) fn from_notes(format: &'a Formatter<'a>, records: &[Record]) -> Self {
+        let entries = records.iter().filter_map(|record| record_entry(record, format));
+        Self {
+            format,
+            entries: entries.filter(|entry| entry.kind == Kind::Note).collect(),
+            omitted: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn new<'e>(
+        format: &'a Formatter<'a>,
+        outage: &Outage,
+        records: &[Record],
+        changes: &[Change],
+        episodes: impl Iterator<Item = &'e Episode>,
+    ) -> Self {
+        let status = outage.status(format.clock.at);
+        let end = match status {
+            Status::Ended => outage.last_harm.after(AFTERMATH),
+            Status::EndedBy(time) => time.after(AFTERMATH),
+            Status::Running | Status::Unobserved => Timestamp(i64::MAX),
+        };
+        let period = |kind| match kind {
+            Kind::Note => outage.since.before(CHANGES_LEAD)..=Timestamp(i64::MAX),
+            Kind::Shell | Kind::Finding | Kind::Recovery | Kind::Change(ChangeKind::Start | ChangeKind::Login) => {
+                outage.since.before(ACTIVITY_LEAD)..=end
+            }
+            _ => outage.since.before(CHANGES_LEAD)..=end,
+        };
+        let mut timeline = Self {
+            format,
+            entries: Vec::from_iter(records.iter().filter_map(|record| record_entry(record, format))),
+            omitted: BTreeMap::new(),
+        };
+        let entries = &mut timeline.entries;
+        entries.retain(|entry| period(entry.kind).contains(&entry.time));
+        for change in &outage.changes {
+            timeline.add_change(change.time, Kind::RelatedChange, &change.subject, &change.summary);
+        }
+        for change in changes {
+            let kind = Kind::Change(change.kind);
+            if period(kind).contains(&change.time) {
+                timeline.add_change(change.time, kind, &change.subject, &change.summary);
+            }
+        }
+        timeline.add_findings(episodes, &period(Kind::Finding), outage, status);
+        timeline.add_bounds(outage, status);
+        timeline.apply_limits(outage);
+        timeline.sort();
+        timeline
+    }
+
+    /// Orders the entries. A log rounds its times down, so within a second a cause must precede its effect by its kind.
+    fn sort(&mut self) {
+        let second = |time: Timestamp| time.0.div_euclid(1_000_000_000);
+        self.entries
+            .sort_by_key(|entry| (second(entry.time), entry.kind, entry.time));
+    }
+
+    /// Adds a change, unless it is listed already, as a file is with its diff.
+    fn add_change(&mut self, time: Timestamp, kind: Kind, subject: &str, summary: &str) {
+        let text = self.format.code(&format!("{subject} {summary}"));
+        let is_listed = |entry: &Entry| {
+            let has_diff = entry.block.is_some() && entry.subjects.iter().any(|own| own == subject);
+            let is_cited = entry.kind == Kind::RelatedChange && entry.text == text;
+            (has_diff || is_cited) && distance(entry.time, time) <= CHANGE_TOLERANCE
+        };
+        if self.entries.iter().any(is_listed) {
+            return;
+        }
+        let label = match kind {
+            Kind::Change(ChangeKind::Package) => "Package",
+            Kind::Change(ChangeKind::Login) => "Login",
+            _ => "Changed",
+        };
+        let mut entry = Entry::new(time, kind, label, text);
+        entry.subjects.push(subject.to_owned());
+        self.entries.push(entry);
+    }
+
+    /// Adds the first start and the last end of each finding.
+    fn add_findings<'e>(
+        &mut self,
+        episodes: impl Iterator<Item = &'e Episode>,
+        period: &RangeInclusive<Timestamp>,
+        outage: &Outage,
+        status: Status,
+    ) {
+        let mut findings = BTreeMap::<_, Vec<&Episode>>::new();
+        for episode in episodes.filter(|episode| period.contains(&episode.since)) {
+            findings.entry(&episode.id).or_default().push(episode);
+        }
+        for episodes in findings.values() {
+            let Some((first, last)) = episodes.first().zip(episodes.last()) else {
+                continue;
+            };
+            let is_error = episodes.iter().any(|episode| episode.severity >= Severity::Error);
+            let label = if is_error { "Error" } else { "Warning" };
+            let headline = self.format.code(&first.headline);
+            let mut text = match episodes.len() {
+                1 => headline.clone(),
+                count => format!("{headline}, {count} times"),
+            };
+            let ends_with_outage = status != Status::Running
+                && last.since <= outage.last_harm
+                && distance(last.last_held, outage.last_harm) <= END_TOLERANCE;
+            let lasted = last.last_held.since(first.since);
+            if last.has_ended && !ends_with_outage {
+                if lasted <= END_TOLERANCE {
+                    text = format!("{text}, for {}", duration(lasted));
+                } else {
+                    let entry = Entry::new(last.last_held, Kind::Finding, "Ended", headline);
+                    self.entries.push(entry);
+                }
+            }
+            self.entries.push(Entry::new(first.since, Kind::Finding, label, text));
+        }
+    }
+
+    fn add_bounds(&mut self, outage: &Outage, status: Status) {
+        let start = if outage.began_earlier {
+            "The outage has already begun"
+        } else {
+            "The outage begins"
+        };
+        let (time, end) = match status {
+            Status::Running => (outage.last_seen, "The outage is still going on"),
+            Status::Ended => (outage.last_harm, "The outage ends"),
+            Status::EndedBy(time) => (time, "The outage is over"),
+            Status::Unobserved => (outage.last_seen, "The outage is seen for the last time"),
+        };
+        for (time, kind, text) in [(outage.since, Kind::Start, start), (time, Kind::End, end)] {
+            self.entries.push(Entry::new(time, kind, "", format!("**{text}.**")));
+        }
+    }
+
+    /// Keeps the entries of each kind that are closest to the outage's start or end.
+    fn apply_limits(&mut self, outage: &Outage) {
+        let remoteness = |entry: &Entry| distance(entry.time, outage.since).min(distance(entry.time, outage.last_harm));
+        self.entries.sort_by_key(remoteness);
+        let mut counts = BTreeMap::<Kind, usize>::new();
+        self.entries.retain(|entry| {
+            let (limit, noun) = entry.kind.limit();
+            let count = counts.entry(entry.kind).or_default();
+            *count += 1;
+            if *count > limit {
+                *self.omitted.entry(noun).or_default() += 1;
+            }
+            *count <= limit
+        });
+    }
+
+    /// Returns a list for each day, in which consecutive equal entries are one.
+    pub(crate) fn render(&self) -> String {
+        let mut lines = Vec::<String>::new();
+        let mut day = String::new();
+        let is_repeat = |a: &Entry, b: &Entry| (a.label, &a.text, &a.block) == (b.label, &b.text, &b.block);
+        for run in self.entries.chunk_by(is_repeat) {
+            let entry = &run[0];
+            let own_day = format!("{}, {}:", self.format.date(entry.time), self.format.zone(entry.time));
+            if own_day != day {
+                lines.extend((!lines.is_empty()).then(String::new));
+                lines.extend([own_day.clone(), String::new()]);
+                day = own_day;
+            }
+            let label = if entry.label.is_empty() {
+                String::new()
+            } else {
+                format!("{}: ", entry.label)
+            };
+            let repeats = match run {
+                [_, .., last] => format!(
+                    ", {} times until {}",
+                    run.len(),
+                    self.format.time_after(last.time, entry.time)
+                ),
+                _ => String::new(),
+            };
+            let line = format!("- {} {label}{}{repeats}", self.format.time(entry.time), entry.text);
+            lines.push(line.trim_end().to_owned());
+            let block = entry.block.iter().flat_map(|block| block.lines());
+            lines.extend(block.map(|line| format!("  {line}")));
+        }
+        if !self.omitted.is_empty() {
+            let counts = Vec::from_iter(self.omitted.iter().map(|(noun, count)| format!("{count} more {noun}")));
+            lines.extend([String::new(), format!("Not listed: {}.", counts.join(", "))]);
+        }
+        lines.join("\n")
+    }
+}
