@@ -32,8 +32,6 @@ const MIN_CHART_HEIGHT: u16 = 4;
 const MAX_CHART_HEIGHT: u16 = 8;
 /// The rows that the lists keep when there are charts.
 const MIN_LISTS_HEIGHT: u16 = 5;
-/// Up to this height, the services get their rows before the charts do.
-const MAX_RESERVED_SERVICES_HEIGHT: u16 = 10;
 /// The rows that a list needs, with its heading.
 const MIN_LIST_HEIGHT: u16 = 3;
 /// Longer lines of text are hard to follow.
@@ -293,7 +291,8 @@ impl HostView {
         let used = height(entries.iter().map(|entry| entry.lines.len()).sum::<usize>() + notes.len());
         let spare = below.saturating_sub(used);
         let services_height = height(service_count(services) + 1);
-        let lists_height = services_height.clamp(MIN_LISTS_HEIGHT, MAX_RESERVED_SERVICES_HEIGHT);
+        // The services get their rows first. Without charts, the verdict's line has sparklines.
+        let lists_height = services_height.max(MIN_LISTS_HEIGHT);
         let charts = chart_height(
             area,
             spare
@@ -301,10 +300,9 @@ impl HostView {
                 .min((spare / 3 + 2).max(MIN_CHART_HEIGHT)),
         );
         // Blank rows separate the parts while the lists can spare them.
-        let needed = charts.map_or(
-            services_height.clamp(MIN_LIST_HEIGHT, MAX_RESERVED_SERVICES_HEIGHT),
-            |rows| rows + services_height.clamp(MIN_LISTS_HEIGHT - 1, MAX_RESERVED_SERVICES_HEIGHT),
-        );
+        let needed = charts.map_or(services_height.max(MIN_LIST_HEIGHT), |rows| {
+            rows + services_height.max(MIN_LISTS_HEIGHT - 1)
+        });
         let blanks = spare.saturating_sub(needed);
 
         let mut verdict = vec![self.verdict_span(state)];

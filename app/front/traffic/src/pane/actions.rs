@@ -98,7 +98,7 @@ impl TrafficView {
             Some(Item::Service(_)) => vec![open("show its requests", "requests")],
             Some(Item::Cluster(key)) if self.unfolded.contains(key) => vec![open("fold its members", "fold")],
             Some(Item::Cluster(_)) => vec![open("list its members", "members")],
-            Some(Item::Target(_)) => vec![open("use the selected row", "choose")],
+            Some(Item::Target(_)) => vec![open("use the selected row", "open")],
             Some(Item::Shape(shape, _)) => vec![open("show these requests", "requests"), copy(shape)],
             Some(Item::Pending(shape)) => vec![copy(shape)],
             Some(Item::Flow(FlowItem::Flow(flow))) => vec![copy(&flow.record().path)],

@@ -52,7 +52,7 @@ pub(super) fn specs(cx: &Context) -> Vec<ActionSpec<Action>> {
     };
     let open = match guest {
         Some(_) => ActionSpec::new("Enter", "open the serial console", Action::Open).hint("console"),
-        None => ActionSpec::new("Enter", "use the selected row", Action::Open).hint("choose"),
+        None => ActionSpec::new("Enter", "use the selected row", Action::Open).hint("open"),
     };
     let manager_log = guest.and_then(|it| it.manager_log.clone());
     let any_log = guest.and_then(|it| it.console_log.clone()).or(manager_log.clone());

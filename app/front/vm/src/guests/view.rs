@@ -221,7 +221,7 @@ impl View for GuestsView {
             };
             let row = row
                 .text(escape_line(name))
-                .accent(Role::TextInfo)
+                .accent(if is_found { Role::TextInfo } else { Role::Text })
                 .text(escape_line(kind))
                 .accent(Role::TextDim);
             COLUMNS[2..].iter().fold(row, |row, _| row.cell("", None::<u64>))
