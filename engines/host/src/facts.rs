@@ -46,7 +46,9 @@ impl HostFacts {
         self.gaps.push(gap);
     }
 
-    fn diagnoses(&self) -> &[Diagnosis] {
+    /// Returns the causes with their effects.
+    #[must_use]
+    pub fn diagnoses(&self) -> &[Diagnosis] {
         &self.report().diagnoses
     }
 

@@ -4,9 +4,11 @@ mod cli;
 mod discovery;
 mod files;
 mod map;
+mod manage;
 mod pane;
 mod process_logs;
 mod programs;
+mod selection;
 mod service_files;
 mod service_logs;
 mod tasks;
@@ -26,6 +28,9 @@ pub const FRONT: Front = Front::new(
     &[
         &Commands::new::<why::WhyCommand>(),
         &Commands::new::<cli::HostCommands>(),
+        &Commands::new::<manage::ManageCommands>(),
+        &manage::recovery::session::WATCHER,
+        &manage::recovery::session::SERVICE,
         &why::WORKER,
         &why::session::SERVICE,
         &cli::session::SERVICE,
@@ -43,6 +48,7 @@ pub const FRONT: Front = Front::new(
         &programs::CHECK,
         &tasks::TASKS,
         &tasks::MACHINE,
+        &tasks::UNITS,
     ],
 );
 

@@ -7,13 +7,18 @@ use qd_host_model::{Sample, Unit};
 use qd_pane::task::{Task, TaskEffect, TaskFinder, Tasks};
 use qd_services::Service;
 
-use crate::discovery::{is_listed, sample_with_units, services};
+use crate::discovery::{is_listed, sample, sample_with_units, services};
 
 /// The limit for each of programs, units and ports, since the palette ranks all entries on every key.
 const MAX_SUBJECTS: usize = 500;
 const STATUS_PHRASES: &str = "status, up, service, running, cpu, memory";
 
-pub(crate) const MACHINE: TaskFinder = TaskFinder::new(|| find(&sample_with_units()));
+pub(crate) const MACHINE: TaskFinder = TaskFinder::new(|| find(&sample()));
+/// Adds the units without a process. systemctl can take seconds, which must not delay the other entries.
+pub(crate) const UNITS: TaskFinder = TaskFinder::new(|| {
+    let has_systemd = std::path::Path::new("/run/systemd/system").exists();
+    has_systemd.then(|| find(&sample_with_units())).unwrap_or_default()
+});
 pub(crate) const TASKS: Tasks = Tasks::new(list);
 
 fn list() -> Vec<Task> {
@@ -114,7 +119,14 @@ fn find(sample: &Sample) -> Vec<Task> {
     // Units and services have a map, and other programs have none.
     let mut mapped = names.clone();
     for service in named.take(MAX_SUBJECTS) {
-        mapped.insert(service.name());
+        // `qd manage` refuses a name that several programs have.
+        if mapped.insert(service.name()) && service.entity.kind != EntityKind::Unit {
+            let reference = match service.entity.kind {
+                EntityKind::Container => crate::manage::exact_name(service),
+                _ => service.name().to_owned(),
+            };
+            tasks.extend(manage_tasks(service.name(), &reference).map(|task| task.with_subject(service.name())));
+        }
         if !programs.contains(service.name()) && names.insert(service.name()) {
             tasks.push(status_task(service));
         }
@@ -171,6 +183,40 @@ fn status_task(service: &Service) -> Task {
         .with_subject(format!("{name} {}", other_names.join(" ")))
 }
 
+/// Returns the entries that run `qd manage` for the service that `reference` names.
+fn manage_tasks(name: &str, reference: &str) -> [Task; 4] {
+    [
+        (
+            "restart",
+            format!("Restart {name}"),
+            "shows the command, and asks first",
+            "restart",
+        ),
+        (
+            "reload",
+            format!("Reload {name}"),
+            "shows the command, and asks first",
+            "reload",
+        ),
+        (
+            "edit",
+            format!("Edit the configuration of {name}"),
+            "then test and apply it",
+            "edit, edit config, configure",
+        ),
+        (
+            "test",
+            format!("Test the configuration of {name}"),
+            "with its own check",
+            "test config, check config",
+        ),
+    ]
+    .map(|(subcommand, title, detail, phrases)| {
+        let task = Task::new(title, TaskEffect::Manage(subcommand, reference.to_owned()));
+        task.with_detail(detail).with_phrases(phrases)
+    })
+}
+
 fn unit_tasks(name: &str, unit: &Unit) -> Vec<Task> {
     let options = [("view", "units"), ("filter", &term("unit", &unit.name))];
     let status = Task::view(format!("{name}: service status"), "host", &options);
@@ -180,14 +226,16 @@ fn unit_tasks(name: &str, unit: &Unit) -> Vec<Task> {
             .with_phrases(STATUS_PHRASES),
     ];
     // For a user's or a container's unit, systemctl would act on the machine's unit of the same name.
-    if unit.active_state.is_some()
-        && unit
-            .cgroup
-            .as_ref()
-            .is_none_or(|path| path.starts_with("/system.slice/"))
-    {
+    let is_system_unit = match &unit.cgroup {
+        Some(path) => path.starts_with("/system.slice/"),
+        None => unit.active_state.is_some(),
+    };
+    if is_system_unit {
+        tasks.extend(manage_tasks(&unit.name, &unit.name));
+    }
+    if is_system_unit && unit.active_state.is_some() {
         let sudo = (!rustix::process::geteuid().is_root()).then_some("sudo");
-        tasks.extend(["Restart", "Reload", "Start", "Stop"].map(|title| {
+        tasks.extend(["Start", "Stop"].map(|title| {
             let verb = title.to_lowercase();
             let argv = sudo
                 .into_iter()
@@ -235,15 +283,11 @@ mod tests {
             unit_tasks("-shop", &unit)
                 .into_iter()
                 .find_map(|task| match task.effect {
-                    TaskEffect::Change(argv) => Some(argv.join(" ")),
+                    TaskEffect::Manage("restart", unit) => Some(unit),
                     _ => None,
                 })
         };
-        assert!(
-            restart("/system.slice/-shop.service")
-                .unwrap()
-                .ends_with("systemctl restart -- -shop.service")
-        );
+        assert_eq!(restart("/system.slice/-shop.service").as_deref(), Some("-shop.service"));
         assert_eq!(restart("/user.slice/user@1000.service/-shop.service"), None);
     }
 }

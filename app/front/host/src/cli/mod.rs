@@ -7,7 +7,7 @@ mod map;
 mod past;
 mod preview;
 pub(crate) mod report;
-mod sampling;
+pub(crate) mod sampling;
 pub(crate) mod session;
 mod simple_top;
 mod text;

@@ -37,7 +37,7 @@ pub(super) struct Examination {
 }
 
 /// The state of the machine each second, with the findings that began or ended.
-pub(super) struct Sampling {
+pub(crate) struct Sampling {
     source: SampleSource,
     facts: HostFacts,
     /// Whether the root view is on and its samples are missing.
@@ -52,7 +52,7 @@ enum SampleSource {
 
 impl Sampling {
     /// Samples with the collectors of evidence.
-    pub(super) fn diagnosing(duration: Option<Duration>) -> Self {
+    pub(crate) fn diagnosing(duration: Option<Duration>) -> Self {
         let has_root_view = has_root_view();
         let updates = has_root_view
             .then(root_updates)
@@ -70,7 +70,16 @@ impl Sampling {
         }
     }
 
-    pub(super) fn facts(&self) -> HostFacts {
+    /// Samples in this process, as a session's server must: it cannot request anything from itself.
+    pub(crate) fn local(duration: Option<Duration>) -> Self {
+        Self {
+            source: SampleSource::Local(LocalSampling::diagnosing(duration).into()),
+            facts: HostFacts::default(),
+            lacks_root_view: false,
+        }
+    }
+
+    pub(crate) fn facts(&self) -> HostFacts {
         let mut facts = match &self.source {
             SampleSource::Local(local) => local.facts(),
             SampleSource::RootView(..) => self.facts.clone(),

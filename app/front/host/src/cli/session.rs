@@ -23,7 +23,7 @@ const MAX_PANE_SOCKETS: usize = 2000;
 const NO_ROOT_SAMPLES: &str = "This command sees less than the panes: it gets no samples from the root view";
 
 /// Returns the updates of the session's host pane, or else of its root view.
-pub(super) fn connect() -> Option<Updates> {
+pub(crate) fn connect() -> Option<Updates> {
     let stream = qd_command::service::connect(SERVICE.name)?;
     stream.set_read_timeout(Some(feed::TIMEOUT)).ok()?;
     feed::read(stream)
@@ -73,7 +73,7 @@ fn is_settled(last: &FeedUpdate) -> bool {
     last.update.state.sample.uptime >= last.first_uptime + EXTENDED_TIME
 }
 
-pub(super) fn has_problems(state: &HostState) -> bool {
+pub(crate) fn has_problems(state: &HostState) -> bool {
     state.findings.iter().any(|finding| qd_host::is_problem(finding))
 }
 

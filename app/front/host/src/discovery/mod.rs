@@ -28,7 +28,7 @@ fn own_sample(config: SamplerConfig) -> Arc<Sample> {
     Arc::new(sampler.sample())
 }
 
-fn sample() -> Arc<Sample> {
+pub(crate) fn sample() -> Arc<Sample> {
     let config = SamplerConfig {
         systemctl: None,
         ..SamplerConfig::default()

@@ -2,9 +2,9 @@
 
 use std::{mem, sync::Arc};
 
-use qd_host_model::Process;
+use qd_host_model::{ChangeKind, Process};
 use qd_host_tables::{Column, Item, Scope, Sort, command_line, edge_text};
-use qd_kit::{ActionSpec, PaneEvent, line};
+use qd_kit::{ActionSpec, PaneEvent, line, verbs::ServiceVerb};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
 use qd_pane::{Refused, view::new_tab};
@@ -38,6 +38,8 @@ pub(super) enum Action {
     OpenLogs(Item),
     /// Opens a pane in a new tab with this name, since this pane may be too small to share its space.
     OpenPane(String, Box<PaneSpec>),
+    /// Edits the changed file that is selected.
+    EditFile,
     ChooseSignal(Arc<Process>),
     ConfirmSignal(Arc<Process>, Signal),
     SendSignal(Arc<Process>, Signal),
@@ -82,6 +84,11 @@ impl HostView {
             all.extend(self.process_actions(cx));
         }
         all.extend(self.machine_actions(cx));
+        if matches!(cx.selected(), Some(Selection::Change(change)) if change.kind == ChangeKind::File) {
+            let edit = spec("e", "edit the file", Action::EditFile).hint("edit");
+            let edit = edit.require(self.row_service(cx).is_some(), "this is a directory");
+            all.push(edit.disabled(self.live_blocker()));
+        }
         let list = self.lists.get(tab);
         if list.is_some_and(|list| list.kind.has_tree()) {
             all.push(spec("x", "switch between the list and the tree", Action::ToggleTree).hint("tree"));
@@ -243,6 +250,10 @@ impl HostView {
             }
             Action::OpenLogs(item) => self.request_logs(&item)?,
             Action::OpenPane(name, spec) => cx.emit(new_tab(escape_line(&name), *spec)),
+            Action::EditFile => {
+                let selected = self.row_service(cx).ok_or(NO_ROW)?;
+                cx.run_service_verb(ServiceVerb::Edit, &selected).map_err(Refused)?;
+            }
             Action::ChooseSignal(process) => live::choose_signal(process, cx),
             Action::ConfirmSignal(process, signal) => self.confirm_signal(process, signal, cx),
             Action::SendSignal(process, signal) => self.send_signal(process, signal)?,

@@ -17,6 +17,7 @@ mod rows;
 mod service_files;
 mod services;
 pub(crate) mod source;
+mod verbs;
 mod verdict;
 mod view;
 mod vitals;

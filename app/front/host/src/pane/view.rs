@@ -136,6 +136,10 @@ impl View for HostView {
         self.action_specs(cx)
     }
 
+    fn selected_service(&self, cx: &Context) -> Option<qd_kit::verbs::SelectedService> {
+        self.row_service(cx)
+    }
+
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         Ok(self.run(action, cx)?)
     }

@@ -6,7 +6,9 @@ use qd_command::time::TimeArg;
 use qd_core::{Timestamp, Wake};
 use qd_host_model::with_fields;
 use qd_kit::{
-    ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View, line,
+    ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View,
+    line,
+    verbs::{SelectedService, ServiceVerb},
 };
 use qd_mux::PaneSpec;
 use qd_os::process::{Field, Stat};
@@ -76,6 +78,8 @@ struct WhyView {
     start_ticks: Option<u64>,
     state: State,
     steps: Vec<Check>,
+    /// The service of the last answer's cause.
+    cause: Option<SelectedService>,
     text: DetailView,
     /// Whether the next draw scrolls to the last step, or to the answer above the steps.
     has_news: bool,
@@ -116,6 +120,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         start_ticks: option(spec, "started").and_then(|text| text.parse().ok()),
         state: State::Idle,
         steps: Vec::new(),
+        cause: None,
         text: DetailView::default(),
         has_news: false,
         wake: Arc::clone(&context.wake),
@@ -246,6 +251,12 @@ impl View for WhyView {
         ]
     }
 
+    fn selected_service(&self, _: &Context) -> Option<SelectedService> {
+        let cause = self.cause.clone().filter(|_| matches!(self.state, State::Finished(_)));
+        let target = || crate::selection::from_target(self.question.target.as_ref()?, self.start_ticks);
+        Some(cause.or_else(target)?.without(ServiceVerb::Why))
+    }
+
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
             Action::Run => self.start()?,
@@ -280,7 +291,10 @@ impl View for WhyView {
             self.has_news = true;
             match event {
                 Event::Step(check) => self.steps.push(check),
-                Event::Finished(answer) => self.state = State::Finished(answer),
+                Event::Finished(answer) => {
+                    self.cause = crate::selection::from_answer(&answer);
+                    self.state = State::Finished(answer);
+                }
                 Event::Failed(reason) => self.state = State::Stopped(reason),
             }
         }

@@ -1,0 +1,178 @@
+//! A command line that is shown exactly as it is run.
+
+use std::{
+    fmt,
+    io::Read,
+    os::unix::{
+        fs::{MetadataExt, PermissionsExt},
+        process::ExitStatusExt,
+    },
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus, Stdio},
+};
+
+use qd_catalog::{StickyDirectories, find_untrusted_part};
+use qd_command::Failure;
+use qd_os::text::shell_quote;
+use qd_services::settings::Launch;
+
+/// The directories in which sudo looks for a program. A user's PATH often lacks some of them.
+const SYSTEM_DIRECTORIES: [&str; 6] = [
+    "/usr/local/sbin",
+    "/usr/local/bin",
+    "/usr/sbin",
+    "/usr/bin",
+    "/sbin",
+    "/bin",
+];
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
+
+pub(super) fn own_uid() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
+/// Returns whether arguments that this user chose may be used with our rights, or under sudo.
+fn is_trusted(uid: Option<u32>) -> bool {
+    uid.is_some_and(|uid| uid == 0 || uid == own_uid())
+}
+
+/// Returns whether only root and this user can change a file. A setuid program runs as root with anyone's arguments, so
+/// the owner of a process does not vouch for the files that it names.
+pub(super) fn is_trusted_file(path: &str) -> bool {
+    let mut is_trusted_owner = |uid| is_trusted(Some(uid));
+    matches!(
+        find_untrusted_part(Path::new(path), StickyDirectories::Accept, &mut is_trusted_owner),
+        Ok(None)
+    )
+}
+
+/// Returns whether root or this user has chosen how a service is started. A definition counts as its owner's.
+pub(super) fn is_trusted_launch(launch: &Launch) -> bool {
+    let has_trusted_owner = |path: &String| std::fs::metadata(path).is_ok_and(|file| is_trusted(Some(file.uid())));
+    let is_defined = !launch.unit_files.is_empty() && launch.unit_files.iter().all(has_trusted_owner);
+    if launch.uid.is_some() {
+        is_trusted(launch.uid)
+    } else {
+        is_defined
+    }
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+}
+
+fn find_in_path(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let mut candidates = std::env::split_paths(&path).map(|directory| directory.join(name));
+    candidates.find(|path| path.is_absolute() && is_executable(path))
+}
+
+fn find_in_system(name: &str) -> Option<PathBuf> {
+    let mut candidates = SYSTEM_DIRECTORIES
+        .iter()
+        .map(|directory| Path::new(directory).join(name));
+    candidates.find(|path| is_executable(path))
+}
+
+pub(super) fn is_installed(name: &str) -> bool {
+    find_in_path(name).or_else(|| find_in_system(name)).is_some()
+}
+
+/// Returns the status as a shell reports it.
+fn status_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
+}
+
+/// A program with its arguments. No shell is involved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct CommandLine {
+    words: Vec<String>,
+}
+
+impl CommandLine {
+    /// Creates a command that runs as this user.
+    pub(super) fn new(program: &str, arguments: &[&str]) -> Self {
+        let outside_path = find_in_system(program).filter(|_| find_in_path(program).is_none());
+        let program = outside_path.map_or_else(|| program.to_owned(), |path| path.to_string_lossy().into_owned());
+        Self { words: vec![program] }.with(arguments)
+    }
+
+    /// Creates a command that runs under sudo if it `needs_root` and this user is not root.
+    pub(super) fn with_rights(needs_root: bool, program: &str, arguments: &[&str]) -> Self {
+        if !needs_root || own_uid() == 0 {
+            return Self::new(program, arguments);
+        }
+        let outside_system = find_in_path(program).filter(|_| find_in_system(program).is_none());
+        let program = outside_system.map_or_else(|| program.to_owned(), |path| path.to_string_lossy().into_owned());
+        Self::new("sudo", &[&program]).with(arguments)
+    }
+
+    /// Creates a command of this qd.
+    pub(super) fn own(arguments: &[&str]) -> Self {
+        Self::new(&qd_pane::executable(), arguments)
+    }
+
+    pub(super) fn with(mut self, arguments: &[impl AsRef<str>]) -> Self {
+        self.words.extend(arguments.iter().map(|word| word.as_ref().to_owned()));
+        self
+    }
+
+    pub(super) fn to_command(&self) -> Command {
+        let mut command = Command::new(&self.words[0]);
+        command.args(&self.words[1..]);
+        command
+    }
+
+    pub(super) fn spawn_failure(&self, error: &std::io::Error) -> Failure {
+        Failure::failed(format!("cannot run {}: {error}", self.words[0]))
+    }
+
+    /// Runs it on the terminal, and returns its status.
+    pub(super) fn run(&self) -> Result<i32, Failure> {
+        let status = self.to_command().status();
+        status.map(status_code).map_err(|error| self.spawn_failure(&error))
+    }
+
+    /// Runs it, and returns its status with both its outputs. sudo still asks on the terminal.
+    pub(super) fn capture(&self) -> Result<(i32, String), Failure> {
+        let run = || {
+            let (mut reader, writer) = std::io::pipe()?;
+            // The command holds the writing ends until it is dropped.
+            let mut child = self.to_command().stdout(writer.try_clone()?).stderr(writer).spawn()?;
+            let mut output = Vec::new();
+            reader.by_ref().take(MAX_OUTPUT_BYTES).read_to_end(&mut output)?;
+            std::io::copy(&mut reader, &mut std::io::sink())?;
+            Ok((
+                status_code(child.wait()?),
+                String::from_utf8_lossy(&output).into_owned(),
+            ))
+        };
+        run().map_err(|error: std::io::Error| self.spawn_failure(&error))
+    }
+
+    /// Runs a command that only reads, and returns its output if it succeeds.
+    pub(super) fn query(&self) -> Option<String> {
+        let output = self.to_command().stdin(Stdio::null()).output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        output.status.success().then(|| text.trim().to_owned())
+    }
+}
+
+impl fmt::Display for CommandLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(self.words.iter().map(|word| shell_quote(word))).join(" "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_word_when_shown_and_when_run() {
+        let command = CommandLine::new("sh", &["-c", "echo \"$0\" >&2; exit 3", "a; b"]);
+        assert!(command.to_string().ends_with(" 'a; b'"), "{command}");
+        assert_eq!(command.capture().unwrap(), (3, "a; b\n".to_owned()));
+    }
+}

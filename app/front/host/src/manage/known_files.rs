@@ -1,0 +1,377 @@
+//! Lists a service's configuration files, the likeliest to need an edit first, each with the line in question.
+
+use std::{cmp::Reverse, collections::HashSet, fs, io, path::Path, time::Duration};
+
+use qd_core::{HumanDuration, Timestamp};
+use qd_diagnosis::{Endpoint, Step};
+use qd_host_model::Container;
+use qd_inspect::files::{join, modified};
+use qd_services::settings::{Launch, is_config};
+
+use super::{
+    command::is_trusted_launch,
+    compose::definition_files,
+    manager::{Manager, user_unit_launch},
+    resolve::ManagedService,
+};
+
+/// An edit often has no effect until the next restart, which may be a day later.
+const RECENT_CHANGE: Duration = Duration::from_secs(24 * 3600);
+const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_MOUNTED_FILES: usize = 32;
+/// A shorter word of a finding, such as `port` or `user`, is a setting only by chance.
+const MIN_SETTING_CHARS: usize = 8;
+
+/// A file and line that an error names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Mention {
+    pub(super) path: String,
+    pub(super) line: Option<u64>,
+}
+
+impl Mention {
+    /// Parses `PATH` or `PATH:LINE`.
+    pub(super) fn parse(text: &str) -> Self {
+        let numbered = text
+            .rsplit_once(':')
+            .and_then(|(path, line)| Some((path, line.parse().ok()?)));
+        Self {
+            path: numbered.map_or(text, |(path, _)| path).to_owned(),
+            line: numbered.map(|(_, line)| line),
+        }
+    }
+
+    pub(super) fn find_in(message: &str) -> Vec<Self> {
+        let found = qd_kit::mentioned_files(message).into_iter();
+        found.map(|(path, line)| Self { path, line }).collect()
+    }
+}
+
+/// The way in which a change of a file takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileRole {
+    /// The program reads it, and may do so again while it runs.
+    Configuration,
+    /// Its manager reads it to start the program: a unit, a Compose file or a file of variables.
+    Definition,
+}
+
+/// One of a service's files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct KnownFile {
+    /// The path on this machine.
+    pub(super) path: String,
+    /// The path in the service's container, which is the one in its log.
+    inner_path: Option<String>,
+    pub(super) role: FileRole,
+}
+
+impl KnownFile {
+    fn new(path: impl Into<String>, role: FileRole) -> Self {
+        Self {
+            path: path.into(),
+            inner_path: None,
+            role,
+        }
+    }
+
+    /// Returns whether a path names it, also through a link. A relative path is compared with its end.
+    pub(super) fn is_named(&self, path: &str) -> bool {
+        let mut own = [&self.path].into_iter().chain(&self.inner_path);
+        let target = |path: &str| fs::canonicalize(path).ok().filter(|_| path.starts_with('/'));
+        own.any(|own| Path::new(own).ends_with(path.trim_start_matches("./")))
+            || target(path).is_some_and(|named| Some(named) == target(&self.path))
+    }
+}
+
+/// Returns whether a file exists, or may exist in a directory that is closed to this user.
+fn may_exist(path: &str) -> bool {
+    match fs::metadata(path) {
+        Ok(metadata) => metadata.is_file(),
+        Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
+    }
+}
+
+/// Returns the configuration among a container's bind mounts: single files, and those at the top of a directory.
+fn mounted_files(container: &Container) -> Vec<KnownFile> {
+    let mut files = Vec::new();
+    for volume in container.volumes.iter().filter(|volume| volume.is_bind) {
+        let names = fs::read_dir(&volume.source).into_iter().flatten().flatten();
+        // A container that can write the directory could make a link to any file of the host.
+        let names = names.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+        let mut names = Vec::from_iter(names.filter_map(|entry| entry.file_name().into_string().ok()));
+        names.sort();
+        let listed = names.iter().filter(|name| is_config(name)).take(MAX_MOUNTED_FILES);
+        let listed = listed.map(|name| (join(&volume.source, name), join(&volume.destination, name)));
+        let is_setting =
+            is_config(&volume.source) || volume.destination.starts_with("/etc/") && !volume.source.starts_with("/etc/");
+        let own = is_setting.then(|| (volume.source.clone(), volume.destination.clone()));
+        files.extend(own.into_iter().chain(listed).map(|(path, inner_path)| KnownFile {
+            inner_path: Some(inner_path),
+            ..KnownFile::new(path, FileRole::Configuration)
+        }));
+    }
+    files
+}
+
+/// The evidence that a file needs the edit, the weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Clue {
+    /// A package owns it, and would overwrite an edit.
+    Packaged,
+    None,
+    Changed(Timestamp),
+    /// It has a port or setting of a finding. The time is that of a recent change.
+    HasTerm(Option<Timestamp>),
+    /// An error names it. The first of several errors counts most.
+    Mentioned(Reverse<usize>),
+}
+
+/// A file that the user may want to edit.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    pub(super) file: KnownFile,
+    pub(super) line: Option<u64>,
+    /// The reason for its rank, in a few words.
+    pub(super) remark: String,
+    clue: Clue,
+}
+
+impl Candidate {
+    pub(super) fn is_mentioned(&self) -> bool {
+        matches!(self.clue, Clue::Mentioned(_))
+    }
+}
+
+/// Returns the first line that has one of these ports, or that sets one of these settings, with that term.
+fn find_term<'a>(text: &str, terms: &'a [String]) -> Option<(u64, &'a str)> {
+    let has_term = |line: &str, term: &str| {
+        let is_separator = |letter: char| !letter.is_alphanumeric() && !"_-".contains(letter);
+        let code = line.split('#').next().unwrap_or_default();
+        let mut words = code
+            .split(is_separator)
+            .filter(|word| word.contains(char::is_alphanumeric));
+        if term.starts_with(|letter: char| letter.is_ascii_digit()) {
+            words.any(|word| word == term)
+        } else {
+            words.next() == Some(term)
+        }
+    };
+    terms.iter().find_map(|term| {
+        let index = text.lines().position(|line| has_term(line, term))?;
+        Some((index as u64 + 1, term.as_str()))
+    })
+}
+
+fn candidate(file: KnownFile, mentions: &[Mention], terms: &[String], now: Timestamp) -> Candidate {
+    let metadata = fs::metadata(&file.path).ok();
+    let is_small = metadata
+        .as_ref()
+        .is_some_and(|metadata| metadata.len() <= MAX_FILE_BYTES);
+    let text = is_small
+        .then(|| fs::read_to_string(&file.path).ok())
+        .flatten()
+        .unwrap_or_default();
+    let changed_at = metadata
+        .as_ref()
+        .map(modified)
+        .filter(|time| now.since(*time) < RECENT_CHANGE);
+    let term = find_term(&text, terms);
+    let mention = mentions
+        .iter()
+        .enumerate()
+        .find(|(_, mention)| file.is_named(&mention.path));
+    let mut remarks = Vec::new();
+    remarks.extend(mention.map(|_| "named in an error".to_owned()));
+    remarks.extend(term.map(|(_, term)| format!("has {term}")));
+    let age = |time| HumanDuration(Duration::from_secs(now.since(time).as_secs()));
+    remarks.extend(changed_at.map(|time| format!("changed {} ago", age(time))));
+    let clue = match (mention, term, changed_at) {
+        (Some((index, _)), ..) => Clue::Mentioned(Reverse(index)),
+        (None, Some(_), time) => Clue::HasTerm(time),
+        _ if file.path.starts_with("/usr/lib/") || file.path.starts_with("/lib/") => Clue::Packaged,
+        (None, None, Some(time)) => Clue::Changed(time),
+        (None, None, None) => Clue::None,
+    };
+    Candidate {
+        line: mention
+            .and_then(|(_, mention)| mention.line)
+            .or(term.map(|(line, _)| line)),
+        remark: remarks.join(", "),
+        clue,
+        file,
+    }
+}
+
+impl ManagedService {
+    /// Returns its files, also those that only root can read. No log has a say in this list.
+    pub(super) fn known_files(&self) -> Vec<KnownFile> {
+        let mut files = match &self.manager {
+            Manager::Container(container) => {
+                let definitions = definition_files(container).into_iter();
+                let definitions = definitions.map(|path| KnownFile::new(path, FileRole::Definition));
+                definitions.chain(mounted_files(container)).collect()
+            }
+            Manager::Guest(_) => Vec::new(),
+            // Its paths are those of its own file system.
+            _ if self.service.entity.kind == qd_diagnosis::EntityKind::Container => Vec::new(),
+            _ => self.host_files(),
+        };
+        let mut seen = HashSet::new();
+        files.retain(|file| {
+            may_exist(&file.path)
+                && seen.insert(fs::canonicalize(&file.path).unwrap_or_else(|_| file.path.clone().into()))
+        });
+        files
+    }
+
+    fn host_files(&self) -> Vec<KnownFile> {
+        let sample = &self.machine.sample;
+        let mut settings = self.service.read_settings(sample);
+        if let Manager::Unit { name, is_user: true } = &self.manager {
+            settings.launches.extend(user_unit_launch(sample, name));
+        }
+        let definitions = |launch: &Launch| {
+            let variables = launch
+                .values("EnvironmentFile")
+                .into_iter()
+                .map(|path| path.trim_start_matches('-'));
+            Vec::from_iter(
+                variables
+                    .map(str::to_owned)
+                    .chain(launch.unit_files.iter().rev().cloned()),
+            )
+        };
+        let reliable = || settings.launches.iter().filter(|launch| is_trusted_launch(launch));
+        let definitions = Vec::from_iter(reliable().flat_map(definitions));
+        // The model has only the files that could be read. Another user's arguments must not lead sudoedit to any other.
+        let named = reliable().flat_map(|launch| launch.config_files(&launch.reader(sample)));
+        let mut paths = Vec::from_iter(named.chain(settings.files.iter().map(|file| file.path.clone())));
+        paths.retain(|path| !definitions.contains(path) && may_exist(path));
+        if paths.is_empty() {
+            let usual = self.program().into_iter().flat_map(|program| &program.configuration);
+            paths.extend(usual.filter(|path| path.starts_with('/')).cloned());
+        }
+        let configuration = paths
+            .into_iter()
+            .map(|path| KnownFile::new(path, FileRole::Configuration));
+        configuration
+            .chain(
+                definitions
+                    .into_iter()
+                    .map(|path| KnownFile::new(path, FileRole::Definition)),
+            )
+            .collect()
+    }
+
+    /// Returns the texts of the session's findings about it, and the ports that those concern.
+    fn findings(&self) -> (String, Vec<u16>) {
+        let (mut text, mut ports) = (String::new(), Vec::new());
+        let Some(session) = &self.machine.session else {
+            return (text, ports);
+        };
+        let is_own = |step: &Step| step.entity == self.service.entity || step.name() == self.name();
+        for finding in &session.update.state.findings {
+            let Some(diagnosis) = session
+                .facts
+                .diagnosis(finding)
+                .filter(|found| found.steps().any(is_own))
+            else {
+                continue;
+            };
+            for sentence in [&finding.summary]
+                .into_iter()
+                .chain(&finding.evidence)
+                .chain(&finding.advice)
+            {
+                text.extend([sentence.as_str(), "\n"]);
+            }
+            ports.extend(
+                diagnosis
+                    .steps()
+                    .filter_map(|step| match step.condition.endpoint.as_ref()? {
+                        Endpoint::Tcp(address, _) => Some(address.port()),
+                        Endpoint::Name(_, port) => *port,
+                        _ => None,
+                    }),
+            );
+        }
+        // A server that is not where its callers expect it has the wrong port of its own.
+        if !ports.is_empty() {
+            ports.extend(self.service.ports());
+        }
+        (text, ports)
+    }
+
+    /// Returns its files, the likeliest first. `mentions` come from the selected row or from a failed test.
+    pub(super) fn ranked_files(&self, mentions: &[Mention]) -> Vec<Candidate> {
+        let (findings, ports) = self.findings();
+        let mut mentions = mentions.to_vec();
+        // A finding also cites files that have merely changed, so it decides only with a line.
+        mentions.extend(
+            findings
+                .lines()
+                .flat_map(Mention::find_in)
+                .filter(|mention| mention.line.is_some()),
+        );
+        let words = findings.split(|letter: char| !letter.is_alphanumeric() && !"_-".contains(letter));
+        let settings = words.filter(|word| word.len() >= MIN_SETTING_CHARS && word.starts_with(char::is_alphabetic));
+        let terms = Vec::from_iter(ports.iter().map(u16::to_string).chain(settings.map(str::to_owned)));
+        let now = self.machine.sample.time;
+        let mut ranked = Vec::from_iter(
+            self.known_files()
+                .into_iter()
+                .map(|file| candidate(file, &mentions, &terms, now)),
+        );
+        ranked.sort_by_key(|candidate| Reverse(candidate.clue));
+        let section = Vec::from_iter(
+            self.service
+                .container
+                .as_ref()
+                .and_then(|container| container.service.clone()),
+        );
+        for candidate in ranked
+            .iter_mut()
+            .filter(|candidate| candidate.line.is_none() && !section.is_empty())
+        {
+            let text = fs::read_to_string(&candidate.file.path).unwrap_or_default();
+            candidate.line = find_term(&text, &section).map(|(line, _)| line);
+        }
+        ranked
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_or_setting_is_found_outside_comments() {
+        let text =
+            "# maxmemory 1gb\nlisten 18081;\nmaxmemory-policy noeviction\n  - maxmemory=2mb\nproxy_pass http://a:8081;";
+        let find = |term: &str| find_term(text, &[term.to_owned()]).map(|(line, _)| line);
+        assert_eq!(
+            [find("8081"), find("maxmemory"), find("noeviction")],
+            [Some(5), Some(4), None]
+        );
+    }
+
+    #[test]
+    fn a_path_from_a_log_names_only_the_file_itself() {
+        let file = KnownFile {
+            inner_path: Some("/app/shop.ini".to_owned()),
+            ..KnownFile::new("/srv/conf/shop.ini", FileRole::Configuration)
+        };
+        for (path, expected) in [
+            ("/srv/conf/shop.ini", true),
+            ("/app/shop.ini", true),
+            ("./shop.ini", true),
+            ("/conf/shop.ini", false),
+            ("hop.ini", false),
+            ("/etc/shadow", false),
+        ] {
+            assert_eq!(file.is_named(path), expected, "{path}");
+        }
+        assert_eq!(Mention::parse("/etc/a:b.conf:14").line, Some(14));
+    }
+}

@@ -1,0 +1,145 @@
+//! `qd manage`: edits, tests, restarts and reloads one service, and then watches its traffic.
+//!
+//! [`resolve`] finds the service and its [`manager`]. A [`command`] is built from the catalogue and from names, and never
+//! from another user's command line. [`apply`] shows it, asks and runs it, and [`recovery`] reports the effect.
+
+mod apply;
+mod command;
+mod compose;
+mod config_test;
+mod data_loss;
+mod dialog;
+mod edit;
+mod known_files;
+mod manager;
+pub(crate) mod recovery;
+mod resolve;
+
+use qd_command::{Cli, Failure};
+
+pub(crate) use self::resolve::exact_name;
+use self::{dialog::Dialog, known_files::Mention, manager::Verb, resolve::ManagedService};
+
+const AFTER_HELP: &str = "\
+A change shows its exact command and asks first. It uses sudo or sudoedit where rights are needed, and is recorded in \
+the session. qd then watches the real requests, and reports whether they still fail.
+
+Examples:
+  qd manage edit nginx       edit its configuration, then test and reload it
+  qd manage restart shop     a unit, container, Compose service, supervised program or guest
+  qd manage reload pid:812   a process that nothing manages, by its documented signal";
+
+#[derive(clap::Subcommand)]
+pub(crate) enum ManageCommands {
+    /// Edit, test, restart or reload a service, and see whether it recovers
+    #[command(subcommand, after_help = AFTER_HELP)]
+    Manage(ManageCommand),
+}
+
+#[derive(clap::Subcommand)]
+pub(crate) enum ManageCommand {
+    /// Edit a service's configuration, then test it and offer to apply it
+    Edit(EditArgs),
+    /// Test a service's configuration with the program's own check
+    Test(ServiceArgs),
+    /// Restart a service, or start one that is down
+    Restart(ChangeArgs),
+    /// Make a service read its configuration again
+    Reload(ChangeArgs),
+}
+
+/// The flags by which a pane runs the command.
+#[derive(clap::Args)]
+struct PaneArgs {
+    /// Wait for a key before exiting, if there is something to read
+    #[arg(long)]
+    pause: bool,
+    /// Refuse pid:N unless that process started at this time, in clock ticks since boot
+    #[arg(long, value_name = "TICKS")]
+    started: Option<u64>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct ServiceArgs {
+    /// Unit, container, Compose service, supervised program, guest, :PORT or pid:N
+    service: String,
+    #[command(flatten)]
+    pane: PaneArgs,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct ChangeArgs {
+    #[command(flatten)]
+    target: ServiceArgs,
+    /// Run the command without asking
+    #[arg(short, long)]
+    yes: bool,
+    /// Do not test the configuration first
+    #[arg(long)]
+    no_test: bool,
+    /// Exit after the command instead of waiting for requests
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct EditArgs {
+    /// Unit, container, Compose service, supervised program, :PORT or pid:N (default: the service of --file)
+    #[arg(required_unless_present = "file")]
+    service: Option<String>,
+    /// File to edit (default: choose among the service's configuration files)
+    #[arg(long, value_name = "PATH")]
+    file: Option<String>,
+    /// File and line that an error names; ignored unless the file is part of the service's configuration
+    #[arg(long, value_name = "PATH[:LINE]")]
+    mentioned: Vec<String>,
+    #[command(flatten)]
+    pane: PaneArgs,
+}
+
+/// The step that follows a part of the command.
+enum Next {
+    /// Exit. A floating pane closes at once.
+    Exit,
+    /// Exit, once the user of a floating pane has read the output.
+    Pause,
+    /// Edit the service with this name, at the first of these places that is in its configuration.
+    Edit(String, Vec<Mention>),
+}
+
+impl qd_command::Command for ManageCommands {
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Manage(command) = self;
+        let dialog = command.dialog(cli);
+        let mut next = command.start(&dialog);
+        while let Ok(Next::Edit(name, mentions)) = &next {
+            next =
+                ManagedService::resolve(name, None).and_then(|service| edit::edit_service(&dialog, &service, mentions));
+        }
+        dialog.finish(next)
+    }
+}
+
+impl ManageCommand {
+    fn dialog<'a>(&self, cli: &'a Cli) -> Dialog<'a> {
+        match self {
+            Self::Edit(args) => Dialog::new(cli, args.pane.pause),
+            Self::Test(args) => Dialog::new(cli, args.pane.pause),
+            Self::Restart(args) | Self::Reload(args) => Dialog {
+                is_confirmed: args.yes,
+                awaits_recovery: !args.no_wait,
+                ..Dialog::new(cli, args.target.pane.pause)
+            },
+        }
+    }
+
+    fn start(&self, dialog: &Dialog<'_>) -> Result<Next, Failure> {
+        let resolve = |args: &ServiceArgs| ManagedService::resolve(&args.service, args.pane.started);
+        match self {
+            Self::Edit(args) => edit::run(dialog, args),
+            Self::Test(args) => apply::test(dialog, &resolve(args)?),
+            Self::Restart(args) => apply::change(dialog, &resolve(&args.target)?, Verb::Restart, !args.no_test),
+            Self::Reload(args) => apply::change(dialog, &resolve(&args.target)?, Verb::Reload, !args.no_test),
+        }
+    }
+}

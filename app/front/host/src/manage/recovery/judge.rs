@@ -1,0 +1,324 @@
+//! Follows a changed service and its callers through the host engine's facts, and words the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use qd_core::Timestamp;
+use qd_diagnosis::{Detail, Entity, Purpose, Requests, RunState};
+use qd_host::HostFacts;
+use qd_host_model::Sample;
+use qd_kit::format::plural;
+use qd_services::{ContainerNames, Service, Services, display_name, select};
+use serde::{Deserialize, Serialize};
+
+use super::traffic::{Evidence, Tally, Traffic, second};
+
+/// A log is read each second, and its lines get that time. Those of the first seconds may be older than the change.
+const READ_DELAY_SECONDS: i64 = 2;
+/// The times after the change from which a failure, and a lack of evidence, are the result.
+const FAILING_AFTER_SECONDS: i64 = 15;
+const UNKNOWN_AFTER_SECONDS: i64 = 25;
+/// A service that keeps crashing runs now and then, so it counts as down for this long after it last was.
+const DOWN_SECONDS: i64 = 5;
+/// A store is called by an application, and that by a proxy or two.
+const MAX_CALLER_DEPTH: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    Recovered,
+    Failing,
+    Unknown,
+}
+
+impl Outcome {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Recovered => "recovered",
+            Self::Failing => "failing",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The state of a watch. It has no outcome while it is too early for one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) outcome: Option<Outcome>,
+    pub(super) text: String,
+}
+
+/// The observation of one change. Services are known by name, since a restart can give one another entity.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    name: String,
+    changed_at: i64,
+    containers: ContainerNames,
+    traffic: BTreeMap<String, Traffic>,
+    /// The service, its callers, and those that shared a finding with it.
+    related: BTreeSet<String>,
+    has_baseline: bool,
+    is_found: bool,
+    has_served: bool,
+    /// Whether it was part of a finding at the change, and whether it still is.
+    had_problem: bool,
+    has_problem: bool,
+    was_down: bool,
+    last_down: Option<i64>,
+}
+
+fn current_details(facts: &HostFacts) -> impl Iterator<Item = (&Entity, &Detail)> {
+    let all = facts.window().into_iter().flat_map(|window| &window.facts);
+    all.filter(|fact| fact.until.is_none())
+        .map(|fact| (&fact.entity, &fact.detail))
+}
+
+impl Watch {
+    pub(super) fn new(name: &str, changed_at: Timestamp) -> Self {
+        Self {
+            name: name.to_owned(),
+            changed_at: second(changed_at),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the name has been that of one of this machine's services.
+    pub(super) fn is_found(&self) -> bool {
+        self.is_found
+    }
+
+    pub(super) fn update(&mut self, sample: &Sample, facts: &HostFacts) -> Progress {
+        self.containers.update(sample);
+        let finder = facts.service_finder(sample).with_connections();
+        let services = finder.with_container_names(|id| self.containers.get(id)).all();
+        let mut own = Vec::from_iter(services.iter().filter(|service| service.name() == self.name));
+        if own.is_empty() {
+            own = select(&self.name, services.iter()).unwrap_or_default();
+        }
+        let now = second(sample.time);
+        self.note_state(&own, facts, now);
+        self.add_related(&own, &services, facts);
+        let mut logs = BTreeMap::<&str, Vec<&Requests>>::new();
+        for (entity, detail) in current_details(facts) {
+            if let Detail::Serves(requests) = detail {
+                let name = services
+                    .by_entity(entity)
+                    .map_or_else(|| display_name(entity, None), Service::name);
+                logs.entry(name).or_default().push(requests);
+            }
+        }
+        // A sampler that has just started has not read the logs yet.
+        let is_baseline = !self.has_baseline && now <= self.changed_at + DOWN_SECONDS;
+        self.has_baseline |= !logs.is_empty();
+        for (name, logs) in logs {
+            self.traffic.entry(name.to_owned()).or_default().add(&logs, is_baseline);
+        }
+        self.progress(now)
+    }
+
+    fn note_state(&mut self, own: &[&Service], facts: &HostFacts, now: i64) {
+        let problems = || own.iter().filter_map(|service| service.problem.as_ref());
+        let has_down_finding = problems().any(|step| step.condition.is_down);
+        self.has_problem = problems().next().is_some();
+        if now <= self.changed_at + READ_DELAY_SECONDS {
+            self.had_problem |= self.has_problem;
+            self.was_down |= has_down_finding;
+        }
+        self.is_found |= !own.is_empty();
+        self.has_served |= own.iter().any(|service| !service.servers.is_empty());
+        // Its processes may be hidden, and a job is meant to end.
+        let is_fine_for_manager = current_details(facts).any(|(entity, detail)| match detail {
+            Detail::Lifecycle(run) if display_name(entity, None) == self.name => {
+                run.state == RunState::Running || run.purpose == Purpose::Job && !run.has_failed()
+            }
+            _ => false,
+        });
+        let is_visible = own
+            .iter()
+            .any(|service| !service.processes.is_empty() || !service.listeners.is_empty());
+        if !is_visible && !is_fine_for_manager && (has_down_finding || self.has_served) {
+            self.last_down = Some(now);
+        }
+    }
+
+    fn add_related(&mut self, own: &[&Service], services: &Services, facts: &HostFacts) {
+        let is_own = |entity: &Entity| own.iter().any(|service| service.entity == *entity);
+        let diagnoses = facts
+            .diagnoses()
+            .iter()
+            .filter(|found| found.steps().any(|step| is_own(&step.entity)));
+        let steps = diagnoses.flat_map(qd_diagnosis::Diagnosis::steps);
+        self.related.extend(
+            steps
+                .filter(|step| step.is_on_path())
+                .map(|step| step.name().to_owned()),
+        );
+        let mut level = own.to_vec();
+        for _ in 0..=MAX_CALLER_DEPTH {
+            self.related
+                .extend(level.iter().map(|service| service.name().to_owned()));
+            let callers = level.iter().flat_map(|service| &service.callers);
+            let entities = BTreeSet::from_iter(callers.filter_map(|caller| caller.entity.as_ref()));
+            level = entities
+                .into_iter()
+                .filter_map(|entity| services.by_entity(entity))
+                .collect();
+        }
+    }
+
+    /// Returns the services whose requests show the effect, each with whether those failed before. Its own come first.
+    fn witnesses(&self) -> Vec<(&str, Tally, bool)> {
+        let start = self.changed_at + READ_DELAY_SECONDS;
+        let all = self
+            .traffic
+            .iter()
+            .map(|(name, traffic)| (name.as_str(), traffic.tally(start), traffic.was_failing(start)));
+        let (mut related, mut others): (Vec<_>, Vec<_>) =
+            all.partition(|(name, ..)| *name == self.name || self.related.contains(*name));
+        // Brief connections are rarely seen, so a caller may be unknown. Whatever failed at the change stands in for it.
+        if !related.iter().any(|(_, _, was_failing)| *was_failing) {
+            others.retain(|(_, _, was_failing)| *was_failing);
+            let has_own_requests = related.iter().any(|(_, tally, _)| tally.total > 0);
+            related.extend(others.into_iter().filter(|_| self.had_problem || !has_own_requests));
+        }
+        related.sort_by_key(|(name, ..)| *name != self.name);
+        related
+    }
+
+    fn describe(&self, name: &str, tally: &Tally) -> String {
+        let target = if name == self.name {
+            String::new()
+        } else {
+            format!(" to {name}")
+        };
+        let earlier = if tally.failed_earlier > 0 {
+            format!(", after {} that did", tally.failed_earlier)
+        } else {
+            String::new()
+        };
+        format!(
+            "{} of {}{target} fail{earlier}",
+            tally.failed,
+            plural(tally.total, "request")
+        )
+    }
+
+    /// Returns the result as it would be now.
+    fn result(&self, now: i64) -> (Outcome, String) {
+        if self.last_down.is_some_and(|time| now - time < DOWN_SECONDS) {
+            return (
+                Outcome::Failing,
+                format!("still failing: {} does not stay up", self.name),
+            );
+        }
+        let mut witnesses = self.witnesses();
+        let had_failures = witnesses.iter().any(|(_, _, was_failing)| *was_failing);
+        // The successes of a service that never failed prove nothing about one that did.
+        witnesses
+            .retain(|(_, tally, was_failing)| *was_failing || !had_failures || tally.evidence == Evidence::Failing);
+        let describe = |evidence: Evidence| {
+            let (name, tally, _) = witnesses.iter().find(|(_, tally, _)| tally.evidence == evidence)?;
+            Some(self.describe(name, tally))
+        };
+        let was_broken = had_failures || self.had_problem;
+        if let Some(text) = describe(Evidence::Failing) {
+            (
+                Outcome::Failing,
+                format!("{}: {text}", if was_broken { "still failing" } else { "now failing" }),
+            )
+        } else if let Some(text) = describe(Evidence::Succeeding) {
+            if self.has_problem && !had_failures && !self.was_down {
+                (
+                    Outcome::Unknown,
+                    format!("cannot tell: {text}, but none did before, and its finding remains"),
+                )
+            } else {
+                (
+                    Outcome::Recovered,
+                    format!("{}: {text}", if was_broken { "recovered" } else { "working" }),
+                )
+            }
+        } else if let Some(text) = describe(Evidence::OtherRoutes) {
+            (
+                Outcome::Unknown,
+                format!("cannot tell: {text}, but none went to the routes that failed"),
+            )
+        } else if let Some(text) = describe(Evidence::TooFew) {
+            (Outcome::Unknown, format!("too few requests to tell: {text}"))
+        } else {
+            (
+                Outcome::Unknown,
+                "no traffic: qd has seen no request since the change".to_owned(),
+            )
+        }
+    }
+
+    fn progress(&self, now: i64) -> Progress {
+        let (outcome, text) = self.result(now);
+        let elapsed = (now - self.changed_at).max(0);
+        let is_due = match outcome {
+            Outcome::Recovered => true,
+            Outcome::Failing => elapsed >= FAILING_AFTER_SECONDS,
+            Outcome::Unknown => elapsed >= UNKNOWN_AFTER_SECONDS,
+        };
+        if is_due {
+            return Progress {
+                outcome: Some(outcome),
+                text,
+            };
+        }
+        let witnesses = self.witnesses();
+        let busy = witnesses.iter().find(|(_, tally, _)| tally.total > 0);
+        let seen = busy.map_or("no requests yet".to_owned(), |(name, tally, _)| {
+            self.describe(name, tally)
+        });
+        Progress {
+            outcome: None,
+            text: format!("watching for {elapsed} s: {seen}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::traffic::tests::{at, requests},
+        *,
+    };
+
+    /// Returns a watch of `redis`, whose caller `shop` failed until the change and then logs these requests.
+    fn watch(counts: &[[u32; 2]], last_failure: i64, last_success: i64) -> Watch {
+        let mut watch = Watch::new("redis", at(98));
+        watch.related.insert("shop".to_owned());
+        let traffic = watch.traffic.entry("shop".to_owned()).or_default();
+        traffic.add(&[&requests(&[], 99, 0)], true);
+        traffic.add(&[&requests(counts, last_failure, last_success)], false);
+        watch
+    }
+
+    fn result(watch: &Watch, now: i64) -> (Option<Outcome>, String) {
+        let Progress { outcome, text } = watch.progress(now);
+        (outcome, text)
+    }
+
+    #[test]
+    fn a_recovery_is_reported_at_once_and_a_failure_only_after_the_time_for_a_start() {
+        let recovered = "recovered: 0 of 40 requests to shop fail".to_owned();
+        assert_eq!(
+            result(&watch(&[[4, 0]; 10], 99, 109), 110),
+            (Some(Outcome::Recovered), recovered)
+        );
+        let failing = watch(&[[2, 2]; 10], 109, 0);
+        assert_eq!(result(&failing, 110).0, None);
+        let text = "still failing: 20 of 40 requests to shop fail".to_owned();
+        assert_eq!(result(&failing, 113), (Some(Outcome::Failing), text));
+    }
+
+    #[test]
+    fn neither_silence_nor_a_dead_service_is_a_recovery() {
+        let (outcome, text) = result(&watch(&[], 99, 0), 125);
+        assert_eq!(outcome, Some(Outcome::Unknown));
+        assert!(text.starts_with("no traffic"), "{text}");
+        let mut dead = watch(&[[4, 0]; 10], 99, 109);
+        dead.last_down = Some(114);
+        assert_eq!(result(&dead, 115).1, "still failing: redis does not stay up");
+    }
+}

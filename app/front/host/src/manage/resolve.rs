@@ -1,0 +1,286 @@
+//! Finds the one service that a name means.
+
+use std::sync::Arc;
+
+use qd_catalog::{Catalog, Program};
+use qd_command::Failure;
+use qd_diagnosis::{Entity, EntityKind};
+use qd_host::feed::FeedUpdate;
+use qd_host_evidence::{ContainerList, parse_container, read_containers};
+use qd_host_model::{Container, Process, Sample, details::SampleDetails};
+use qd_services::{NameMatch, SelectError, Service, ServiceFinder, Services, main_process, select};
+
+use super::{
+    command::CommandLine,
+    dialog::{Tone, show},
+    manager::Manager,
+};
+use crate::discovery::sample_with_units;
+
+/// The machine as this command sees it.
+#[derive(Clone)]
+pub(super) struct Machine {
+    pub(super) sample: Arc<Sample>,
+    pub(super) containers: Vec<Arc<Container>>,
+    /// The container runtimes that need sudo.
+    pub(super) denied_clients: Vec<&'static str>,
+    /// The state of the session's host engine, with its findings.
+    pub(super) session: Option<FeedUpdate>,
+    /// Whether only some processes count, as in the demo. The machine's units and containers are then out of reach.
+    pub(super) is_scoped: bool,
+}
+
+impl Machine {
+    pub(super) fn read() -> Self {
+        Catalog::load();
+        let sample = sample_with_units();
+        let is_scoped = std::env::var_os("QD_HOST_SCOPE").is_some();
+        let list = if is_scoped {
+            ContainerList::default()
+        } else {
+            read_containers(&sample)
+        };
+        Self {
+            sample,
+            containers: list.containers,
+            denied_clients: list.denied_clients,
+            session: crate::cli::session::connect().and_then(|mut updates| updates.next()),
+            is_scoped,
+        }
+    }
+
+    pub(super) fn services(&self) -> Services {
+        let name_of = |id: &str| Some(self.containers.iter().find(|known| known.id == id)?.name.clone());
+        let finder = ServiceFinder::new(&self.sample)
+            .with_containers(&self.containers)
+            .with_container_names(name_of);
+        if self.is_scoped {
+            finder.all()
+        } else {
+            finder.read_all(&SampleDetails::default())
+        }
+    }
+
+    /// Adds the containers of the runtimes that refuse this user.
+    fn read_containers_with_sudo(&mut self) {
+        for client in self.denied_clients.iter().copied() {
+            let list = CommandLine::with_rights(true, client, &["ps", "--all", "--quiet"]);
+            show(Tone::Plain, &format!("Only root may list the containers of {client}:"));
+            show(Tone::Command, &list.to_string());
+            let ids = list.query().unwrap_or_default();
+            let inspect = CommandLine::with_rights(true, client, &["container", "inspect"]);
+            let ids = Vec::from_iter(ids.lines());
+            let json = (!ids.is_empty()).then(|| inspect.with(&ids).query()).flatten();
+            let all: Vec<serde_json::Value> = serde_json::from_str(&json.unwrap_or_default()).unwrap_or_default();
+            let parsed = all.iter().filter_map(|inspected| parse_container(inspected, client));
+            self.containers.extend(parsed.map(Arc::new));
+        }
+    }
+
+    /// Returns the name of a port's owner, which the session's root view may know although this user does not.
+    fn port_owner(&self, port: &str) -> Option<String> {
+        let session = self.session.as_ref()?;
+        let services = session.facts.service_finder(&session.update.state.sample).list();
+        let found = select(port, services.iter()).ok()?;
+        let [service] = found[..] else { return None };
+        let main = self.sample.process(service.main()?.id)?;
+        Some(format!("pid:{}", main.id.pid))
+    }
+}
+
+/// Returns the one service with a name.
+fn select_one(name: &str, services: &Services) -> Result<Service, SelectError> {
+    if let Some(guest) = name.strip_prefix("guest:") {
+        // `qd vm` refuses a name that several guests have, and knows those that are shut off.
+        return Ok(Service::new(Entity::guest(guest)));
+    }
+    let mut found = select(name, services.iter())?;
+    // The name of `postgresql.service` also selects the instances of its template.
+    let has_this_name = |service: &&Service| service.entity.name == name.trim_start_matches("container:");
+    if found.iter().any(has_this_name) {
+        found.retain(has_this_name);
+    }
+    match found[..] {
+        [service] if service.name_match(name) != Some(NameMatch::Prefix) => Ok(service.clone()),
+        // `redis` must not restart `redis-sentinel`.
+        _ => Err(SelectError::Ambiguous(
+            name.to_owned(),
+            found.iter().map(|service| exact_name(service)).collect(),
+        )),
+    }
+}
+
+/// Returns a name that selects only this service.
+pub(crate) fn exact_name(service: &Service) -> String {
+    match (service.entity.kind, service.main()) {
+        (EntityKind::Container, _) => format!("container:{}", service.entity.name),
+        (EntityKind::Program, Some(main)) => format!("pid:{}", main.id.pid),
+        _ => match service.entity.guest_name() {
+            Some(guest) => format!("guest:{guest}"),
+            None => service.entity.name.clone(),
+        },
+    }
+}
+
+/// Refuses a pid that now belongs to another process than the one that a pane showed.
+fn check_start(name: &str, started: Option<u64>, sample: &Sample) -> Result<(), Failure> {
+    let Some(pid) = name.strip_prefix("pid:").and_then(|pid| pid.parse::<u32>().ok()) else {
+        return Ok(());
+    };
+    match sample.process_by_pid(pid) {
+        None => Err(Failure::failed(format!("process {pid} not found: it has exited"))),
+        Some(process) if started.is_some_and(|ticks| ticks != process.id.start_ticks) => Err(Failure::failed(format!(
+            "process {pid} has exited, and another has its pid"
+        ))),
+        Some(_) => Ok(()),
+    }
+}
+
+/// A service with whatever starts and stops it.
+pub(super) struct ManagedService {
+    pub(super) service: Service,
+    pub(super) manager: Manager,
+    pub(super) machine: Machine,
+}
+
+impl ManagedService {
+    /// Finds the service that a user has named. `started` is the start of the process in `pid:N`, in clock ticks.
+    pub(super) fn resolve(name: &str, started: Option<u64>) -> Result<Self, Failure> {
+        let port = name.trim_start_matches(':').parse::<u16>().ok();
+        let mut name = port.map_or_else(|| name.to_owned(), |port| format!("port {port}"));
+        let mut machine = Machine::read();
+        check_start(&name, started, &machine.sample)?;
+        if name.starts_with("port ") {
+            name = machine.port_owner(&name).unwrap_or(name);
+        }
+        let mut found = select_one(&name, &machine.services());
+        let may_be_hidden_container = match &found {
+            Ok(service) => service.entity.kind == EntityKind::Container && service.container.is_none(),
+            Err(error) => matches!(error, SelectError::NotFound(_)),
+        };
+        if may_be_hidden_container && !machine.denied_clients.is_empty() {
+            machine.read_containers_with_sudo();
+            found = select_one(&name, &machine.services());
+        }
+        match found {
+            Ok(service) => Ok(Self::new(service, machine)),
+            Err(error @ SelectError::NotFound(_)) => {
+                let manager = (!machine.is_scoped).then(|| Manager::from_name(&name)).flatten();
+                let missing = || Failure::failed(format!("{error}; `qd services` lists those that run"));
+                Ok(Self {
+                    manager: manager.ok_or_else(missing)?,
+                    service: Service::new(Entity::new(EntityKind::Program, name.trim_end_matches(".service"))),
+                    machine,
+                })
+            }
+            Err(error) => Err(Failure::usage(error)),
+        }
+    }
+
+    pub(super) fn new(service: Service, machine: Machine) -> Self {
+        Self {
+            manager: Manager::find(&service, &machine),
+            service,
+            machine,
+        }
+    }
+
+    /// Returns the name that panes show.
+    pub(super) fn name(&self) -> &str {
+        self.service.name()
+    }
+
+    /// Returns a name that selects it, also after a restart.
+    pub(super) fn lasting_name(&self) -> String {
+        match &self.manager {
+            Manager::Supervised(program) => program.launch.name.clone(),
+            Manager::InitScript(_) | Manager::Unit { is_user: true, .. } => self.name().to_owned(),
+            _ => exact_name(&self.service),
+        }
+    }
+
+    /// Returns its master process, which is not always the one that listens.
+    pub(super) fn master(&self) -> Option<&Arc<Process>> {
+        let main = self.service.main()?;
+        let master = main_process(&self.machine.sample, main);
+        Some(if self.service.has_pid(master.id.pid) {
+            master
+        } else {
+            main
+        })
+    }
+
+    /// Returns what the catalogue knows about it. A container that does not run is known by its image.
+    pub(super) fn program(&self) -> Option<&'static Program> {
+        let by_image = || {
+            let image = self.service.container.as_ref()?.image.as_deref()?;
+            Catalog::current().by_name(image.rsplit('/').next()?.split([':', '@']).next()?)
+        };
+        self.service
+            .program()
+            .filter(|program| program.is_service())
+            .or_else(by_image)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qd_host_model::{ProcessId, Unit, with_fields};
+
+    use super::*;
+
+    fn failed_units(names: &[&str]) -> Services {
+        let unit = |name: &&str| {
+            with_fields!(Unit {
+                name: (*name).to_owned(),
+                active_state: Some("failed".to_owned())
+            })
+        };
+        let sample = with_fields!(Sample {
+            units: Arc::new(names.iter().map(unit).collect())
+        });
+        ServiceFinder::new(&sample).all()
+    }
+
+    #[test]
+    fn a_name_must_select_exactly_one_service() {
+        let services = failed_units(&[
+            "web@a.service",
+            "web@b.service",
+            "db.service",
+            "db@1.service",
+            "redis-cache.service",
+        ]);
+        let selected = |name| {
+            select_one(name, &services)
+                .map(|service| service.entity.name)
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(selected("web@a").as_deref(), Ok("web@a.service"));
+        assert_eq!(selected("db.service").as_deref(), Ok("db.service"));
+        assert_eq!(
+            selected("web").unwrap_err(),
+            "`web` is ambiguous: use web@a.service or web@b.service"
+        );
+        assert_eq!(
+            selected("redis").unwrap_err(),
+            "`redis` is ambiguous: use redis-cache.service"
+        );
+    }
+
+    #[test]
+    fn a_reused_pid_is_refused() {
+        let process = with_fields!(Process {
+            id: ProcessId {
+                pid: 7,
+                start_ticks: 99
+            }
+        });
+        let sample = with_fields!(Sample {
+            processes: vec![Arc::new(process)]
+        });
+        assert!(check_start("pid:7", Some(99), &sample).is_ok());
+        let refusal = check_start("pid:7", Some(98), &sample).unwrap_err();
+        assert_eq!(refusal.text, "process 7 has exited, and another has its pid");
+    }
+}
