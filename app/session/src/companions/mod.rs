@@ -7,6 +7,7 @@ mod options;
 mod tab;
 #[cfg(test)]
 mod tests;
+mod title;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -19,6 +20,7 @@ use qd_pane::companions::Companions;
 
 use crate::{clients::Clients, panes::Panes, settings::Settings};
 use tab::FollowedTab;
+pub(crate) use title::draw_folded;
 
 /// How long after a key or click in a leader its new request counts as the user's choice.
 const CHOICE_PERIOD: Duration = Duration::from_secs(1);

@@ -96,7 +96,11 @@ pub(super) fn draw_pane(
             scroll: s.shown().scroll(),
             ticks: &[],
         };
-        pf.draw(frame, p.outer, theme);
+        if p.folded && state == FrameState::Normal && qd_pane::companions::Role::from_spec(&info.spec).is_some() {
+            crate::companions::draw_folded(&mut Canvas { frame, theme }, p.outer, &title, &status);
+        } else {
+            pf.draw(frame, p.outer, theme);
+        }
         if is_sidebar {
             cursor = s.with_shown(|pane| pane.draw(frame, p.inner, theme, focus)).flatten();
         }

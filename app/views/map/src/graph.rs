@@ -69,6 +69,10 @@ pub struct Node {
     pub error_share: Option<f64>,
     /// The 95th percentile of the requests' duration.
     pub latency: Option<Duration>,
+    /// The rate in each of the last seconds, oldest first. A large node draws the last minute.
+    pub rate_history: Vec<Option<f32>>,
+    /// The errors per second likewise.
+    pub error_history: Vec<Option<f32>>,
 }
 
 impl Node {

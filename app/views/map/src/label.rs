@@ -5,6 +5,11 @@ use qd_ui::{Role, width};
 
 use crate::Node;
 
+/// The top of a cell stays free, so that the bars do not touch the row above.
+const BARS: [char; 5] = ['\u{2581}', '\u{2582}', '\u{2583}', '\u{2584}', '\u{2585}'];
+const HISTORY_BARS: usize = 12;
+const SECONDS_PER_BAR: usize = 5;
+
 pub(crate) fn line_width(line: &Line) -> u16 {
     to_u16(line.iter().map(|(text, _)| width(text)).sum())
 }
@@ -26,18 +31,60 @@ pub(crate) fn repeat(node: &Node) -> Line {
     qd_kit::line(format!("({})", node.name), Role::TextDim)
 }
 
-/// Returns the known ones of rate, errors and latency.
-pub(crate) fn metrics(node: &Node) -> Line {
-    let rate = node.rate.map(|rate| {
-        let bound = if node.is_rate_minimum { "\u{2265}" } else { "" };
-        (format!("{bound}{}/s", format::rate(rate)), Role::Text)
-    });
-    let errors = node.error_share.map(|share| {
+fn rate(node: &Node) -> Line {
+    let bound = if node.is_rate_minimum { "\u{2265}" } else { "" };
+    Line::from_iter(
+        node.rate
+            .map(|rate| (format!("{bound}{}/s", format::rate(rate)), Role::Text)),
+    )
+}
+
+pub(crate) fn errors(node: &Node) -> Line {
+    Line::from_iter(node.error_share.map(|share| {
         let role = if share > 0.0 { Role::TextError } else { Role::TextDim };
         (format!("{} errors", percent(share)), role)
-    });
-    let latency = node.latency.map(|latency| (format::duration(latency), Role::TextInfo));
-    join([rate, errors, latency].into_iter().flatten().map(|span| vec![span]))
+    }))
+}
+
+fn latency(node: &Node) -> Line {
+    Line::from_iter(node.latency.map(|latency| (format::duration(latency), Role::TextInfo)))
+}
+
+/// Returns the known ones of rate and latency.
+pub(crate) fn speed(node: &Node) -> Line {
+    join([rate(node), latency(node)])
+}
+
+/// Returns the known ones of rate, errors and latency.
+pub(crate) fn metrics(node: &Node) -> Line {
+    join([rate(node), errors(node), latency(node)])
+}
+
+/// Returns bars for the rate of the last minute. Those of seconds with errors are red, and unobserved ones are dots.
+pub(crate) fn history(node: &Node) -> Line {
+    let mean = |history: &[Option<f32>], bar: usize| {
+        let seconds = history.rchunks(SECONDS_PER_BAR).nth(bar)?.iter().flatten();
+        let sum = seconds.clone().copied().reduce(|sum, value| sum + value)?;
+        Some(sum / seconds.count() as f32)
+    };
+    let bars = (0..HISTORY_BARS).rev();
+    let Some(max) = bars
+        .clone()
+        .filter_map(|bar| mean(&node.rate_history, bar))
+        .reduce(f32::max)
+    else {
+        return Line::new();
+    };
+    let span = |bar: usize| {
+        let Some(rate) = mean(&node.rate_history, bar) else {
+            return ("\u{b7}".to_owned(), Role::PaneFrame);
+        };
+        let level = (rate / max.max(1.0) * (BARS.len() - 1) as f32).ceil() as usize;
+        let has_errors = mean(&node.error_history, bar).is_some_and(|errors| errors > 0.0);
+        let role = if has_errors { Role::TextError } else { Role::TextInfo };
+        (BARS[level.min(BARS.len() - 1)].to_string(), role)
+    };
+    bars.map(span).collect()
 }
 
 pub(crate) fn state(node: &Node) -> Line {

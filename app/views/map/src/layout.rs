@@ -5,7 +5,7 @@ use qd_tty::{Rect, Size};
 use qd_ui::width;
 
 use crate::{
-    Graph, Node,
+    Graph, Health, Node,
     label::{self, line_width, to_u16},
     tree::Branch,
 };
@@ -13,19 +13,21 @@ use crate::{
 /// The columns of `─┬✗▶ `, the shortest connection.
 const MIN_GAP: u16 = 6;
 /// Spare width lengthens the connections by at most this much.
-const MAX_EXTRA_GAP: u16 = 6;
+const MAX_EXTRA_GAP: u16 = 8;
 /// A card's borders and padding.
 const CARD_MARGIN: u16 = 4;
 /// A column is not narrowed below this to make the map fit. The map scrolls instead.
 const MIN_COLUMN_WIDTH: u16 = 14;
 const MAX_COLUMN_WIDTH: u16 = 56;
+/// Cards get this width if there is space, so that they stay in place while their numbers change.
+const STEADY_CARD_WIDTH: u16 = 28;
 
 /// The amount of space that a node takes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Density {
-    /// A frame with the name, around the metrics and the state.
+    /// A frame with the name, around the metrics, the state and the history.
     Cards,
-    /// The name above the metrics, and those above the state.
+    /// The name above short rows of metrics and the state.
     Stacked,
     /// As `Stacked`, but a node of the last column takes one row.
     #[default]
@@ -56,8 +58,8 @@ pub(crate) struct Layout {
     pub(crate) density: Density,
     pub(crate) tiles: Vec<Tile>,
     pub(crate) size: Size,
-    /// Whether texts were cut to fit the width.
-    is_cut: bool,
+    /// The columns by which texts were cut to fit the width.
+    cut_columns: u16,
 }
 
 impl Layout {
@@ -68,7 +70,7 @@ impl Layout {
         let loss = |layout: &Self| {
             let hidden_rows = layout.size.rows.saturating_sub(space.rows);
             let hidden_columns = layout.size.cols.saturating_sub(space.cols);
-            (hidden_rows, hidden_columns, layout.is_cut)
+            (hidden_columns, hidden_rows, layout.cut_columns)
         };
         layouts.into_iter().min_by_key(loss).unwrap_or_default()
     }
@@ -122,7 +124,15 @@ impl Layout {
             && let Some(widest) = widths.iter_mut().max().filter(|widest| **widest > MIN_COLUMN_WIDTH)
         {
             *widest -= 1;
-            self.is_cut = true;
+            self.cut_columns = self.cut_columns.saturating_add(1);
+        }
+        let mut steady = widths.clone();
+        for (branch, _) in branches.iter().zip(&self.tiles).filter(|(_, tile)| tile.has_frame) {
+            let width = &mut steady[index(branch.column)];
+            *width = STEADY_CARD_WIDTH.max(*width);
+        }
+        if total(&steady) <= max_width {
+            widths = steady;
         }
         let spare = max_width.saturating_sub(total(&widths));
         let extra = spare
@@ -187,8 +197,7 @@ fn tiles(graph: &Graph, branches: &[Branch], density: Density) -> Vec<Tile> {
         } else if is_inline(branch) {
             inline_tile(node, title_width.unwrap_or(0))
         } else {
-            let mut details = vec![label::metrics(node), label::state(node)];
-            details.retain(|line| !line.is_empty());
+            let details = details(node, density);
             Tile {
                 title: label::title(node),
                 has_frame: density == Density::Cards && !details.is_empty(),
@@ -198,6 +207,24 @@ fn tiles(graph: &Graph, branches: &[Branch], density: Density) -> Vec<Tile> {
         }
     };
     branches.iter().map(tile).collect()
+}
+
+/// Returns the rows below a node's name.
+fn details(node: &Node, density: Density) -> Vec<Line> {
+    let mut rows = if density == Density::Cards {
+        vec![
+            label::metrics(node),
+            label::join([label::history(node), label::state(node)]),
+        ]
+    } else {
+        vec![label::speed(node), label::errors(node), label::state(node)]
+    };
+    rows.retain(|row| !row.is_empty());
+    // Without a frame, the state of a node that works gives way to two rows of metrics.
+    if node.health != Health::Failing {
+        rows.truncate(2);
+    }
+    rows
 }
 
 /// Returns a tile of one row, whose details start after `title_width` columns.

@@ -20,6 +20,9 @@ const SCREEN_SHARE: u16 = 3;
 /// From this height of the screen, a blank row follows the headline.
 const MIN_SPACIOUS_ROWS: u16 = 32;
 
+/// The map keeps this many rows that it no longer needs. Each change of its height resizes all panes of the tab.
+const MAX_SPARE_ROWS: u16 = 2;
+
 /// A movement of the selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -48,6 +51,8 @@ pub struct ServiceMap {
     /// The column and row of the pane at which the viewport was drawn.
     origin: (u16, u16),
     wanted_rows: u16,
+    /// The screen for which `wanted_rows` was chosen.
+    screen: Size,
 }
 
 impl ServiceMap {
@@ -161,7 +166,11 @@ impl ServiceMap {
         let columns = area.w.saturating_sub(2 * MARGIN);
         let allowed = (screen_rows / SCREEN_SHARE).saturating_sub(top).max(1);
         let preferred = Layout::fitting(&self.graph, &self.branches, Size::new(columns, allowed));
-        self.wanted_rows = top.saturating_add(preferred.size.rows.min(allowed));
+        let needed = top.saturating_add(preferred.size.rows.min(allowed));
+        let is_same_screen = std::mem::replace(&mut self.screen, canvas.frame.size()) == canvas.frame.size();
+        if !is_same_screen || !(needed..=needed.saturating_add(MAX_SPARE_ROWS)).contains(&self.wanted_rows) {
+            self.wanted_rows = needed;
+        }
 
         let top = top.min(area.h);
         let body = Rect::new(area.x, area.y + top, area.w, area.h - top);

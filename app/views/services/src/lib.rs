@@ -1,5 +1,7 @@
 //! The diagnosed services of this machine, which the host's front offers to other fronts.
 
+pub mod measured;
+
 use std::net::SocketAddr;
 
 use qd_diagnosis::{Endpoint, Entity, EntityKind};

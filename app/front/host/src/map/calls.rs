@@ -1,11 +1,11 @@
 //! Collects the calls between services: from connections, settings, and the evidence of current problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use qd_diagnosis::{Call, CallFailure, Detail, Diagnosis, Endpoint, Entity, EntityKind, ListenerState, Step, Window};
-use qd_services::{Peer, ServiceFinder, Services};
+use qd_diagnosis::{Call, CallFailure, Detail, Diagnosis, Endpoint, Entity, EntityKind, ListenerState, Step};
+use qd_services::{Peer, Service, ServiceFinder, Services};
 
-use super::{profile::Profile, survey::Survey};
+use super::{profile::Profile, tracker::Input};
 
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,9 +54,8 @@ impl Link {
 pub(super) struct CallFinder<'a, 'sample> {
     pub(super) finder: &'a ServiceFinder<'sample>,
     pub(super) services: &'a Services,
-    pub(super) window: Option<&'a Window>,
     pub(super) profiles: &'a BTreeMap<Entity, Profile>,
-    pub(super) survey: &'a Survey,
+    pub(super) input: &'a Input<'a>,
 }
 
 impl CallFinder<'_, '_> {
@@ -74,9 +73,16 @@ impl CallFinder<'_, '_> {
                 links.push(Link::new(NodeKey::Visitors, own, false));
             }
         }
-        for (entity, setup) in &self.survey.setups {
+        for (entity, setup) in &self.input.survey.setups {
             let callees = setup.upstreams.iter().map(|endpoint| self.callee_at(None, endpoint));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, true)));
+        }
+        for (entity, measurement) in self.input.measured {
+            let callees = measurement
+                .upstreams
+                .iter()
+                .map(|address| self.callee_at(None, &Endpoint::Tcp(*address, None)));
+            links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, false)));
         }
         for (index, diagnosis) in diagnoses.enumerate() {
             for step in diagnosis.steps().filter(|step| step.is_on_path()) {
@@ -121,7 +127,7 @@ impl CallFinder<'_, '_> {
     /// Returns the service that should listen on a local address, or did so while the map was open.
     fn absent_server(&self, endpoint: &Endpoint) -> Option<Entity> {
         let local = self.finder.localize(endpoint)?;
-        let mut facts = self.window.into_iter().flat_map(|window| &window.facts);
+        let mut facts = self.input.facts.window().into_iter().flat_map(|window| &window.facts);
         let configured = facts.find(|fact| {
             matches!(&fact.detail, Detail::Listens(own)
                 if own.state == ListenerState::Configured && own.endpoint.accepts(&local))
@@ -132,5 +138,35 @@ impl CallFinder<'_, '_> {
             .map(|fact| &fact.entity)
             .or(remembered.map(|(entity, _)| entity));
         entity.cloned()
+    }
+}
+
+/// Accounts for the requests of each server whose clients no sample has seen.
+///
+/// They come from the only service that is configured to call it, or else from visitors. Behind another server, a client
+/// that is unknown is usually that server on a connection that has just closed, so visitors are left out there.
+pub(super) fn attribute_requests(links: &mut Vec<Link>, services: &Services, input: &Input<'_>) {
+    let is_server = |key: &NodeKey| match key {
+        NodeKey::Service(entity) => services
+            .by_entity(entity)
+            .is_none_or(|service| !service.listeners.is_empty() || service.processes.is_empty()),
+        _ => false,
+    };
+    let served = links
+        .iter()
+        .filter(|link| is_server(&link.caller) && link.caller != link.callee);
+    let behind_server = BTreeSet::from_iter(served.map(|link| link.callee.clone()));
+    links.retain(|link| link.caller != NodeKey::Visitors || !behind_server.contains(&link.callee));
+
+    let is_busy =
+        |service: &&Service| !service.listeners.is_empty() && input.rate(service).is_some_and(|rate| rate > 0.0);
+    for service in services.iter().filter(is_busy) {
+        let own = NodeKey::Service(service.entity.clone());
+        let incoming = links.iter().filter(|link| link.callee == own && link.caller != own);
+        let callers = BTreeSet::from_iter(incoming.map(|link| link.caller.clone()));
+        if callers.len() <= 1 {
+            let caller = callers.into_iter().next().unwrap_or(NodeKey::Visitors);
+            links.push(Link::new(caller, own, false));
+        }
     }
 }

@@ -6,10 +6,10 @@ use qd_map_view::{Edge, Graph, Node};
 use qd_services::Service;
 use qd_ui::Role;
 
-use super::{profile::Profile, scene::Member};
+use super::{profile::Profile, scene::Member, tracker::Input};
 
 /// Returns the labels and values that describe a service. Unknown ones are left out.
-pub(super) fn fields(service: &Service, profile: &Profile) -> Vec<(&'static str, String)> {
+pub(super) fn fields(service: &Service, profile: &Profile, input: &Input<'_>) -> Vec<(&'static str, String)> {
     let entity = &service.entity;
     let kind = match entity.kind {
         _ if profile.guest.is_some() => "a guest".to_owned(),
@@ -19,10 +19,10 @@ pub(super) fn fields(service: &Service, profile: &Profile) -> Vec<(&'static str,
         _ => "a port whose owner is hidden from this user".to_owned(),
     };
     let pid = service.main().map(|main| format!(", pid {}", main.id.pid));
-    let source = service
-        .work
-        .rate
-        .map(|rate| format!("counted by: {}", rate.source.as_str()));
+    let measured = input.measured.get(entity).map(|measurement| measurement.source);
+    let source = measured
+        .or(service.work.rate.map(|rate| rate.source.as_str()))
+        .map(|source| format!("source: {source}"));
     let mut fields = vec![
         ("is", kind + &pid.unwrap_or_default()),
         ("listens", service.addresses().join(", ")),

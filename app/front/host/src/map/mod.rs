@@ -16,6 +16,7 @@ mod verdict;
 mod view;
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,7 +27,11 @@ use qd_kit::{Field, FieldKind, service::ServiceRef};
 use qd_map_view::{Graph, Headline, Health, ServiceMap};
 use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
-use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, companions::Companions, option};
+use qd_pane::{
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, companions::Companions, incident::Incident,
+    option,
+};
+use qd_services_view::measured;
 
 use crate::pane::source::{HostData, HostSource};
 use scene::{Member, Scene};
@@ -80,6 +85,8 @@ struct MapView {
     surveyed_at: Option<Instant>,
     map: ServiceMap,
     companions: Option<Arc<Companions>>,
+    /// The incidents that harm or have harmed a service of the map.
+    incidents: Arc<[Incident]>,
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
@@ -103,6 +110,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         surveyed_at: None,
         map: ServiceMap::default(),
         companions: None,
+        incidents: Arc::default(),
     };
     Ok(Box::new(context.pane(view, spec)?))
 }
@@ -177,7 +185,9 @@ impl MapView {
         let facts = data.facts;
         let build = move || {
             let mut updated = Tracker::clone(&tracker);
+            let measured = if is_live { measured::latest() } else { BTreeMap::new() };
             let input = tracker::Input {
+                measured: &measured,
                 state: &state,
                 facts: &facts,
                 survey: &survey,
@@ -221,6 +231,19 @@ impl MapView {
         // A refused call is tried again with the next sample.
         self.survey_call = BlockingCall::start(read, move |_| wake()).ok();
         self.surveyed_at = Some(Instant::now());
+    }
+
+    /// Takes the incidents that concern the map. Any other would mark its tab as failing.
+    fn update_incidents(&mut self) {
+        let Some(all) = self.source.incidents() else { return };
+        let is_own = |incident: &&Incident| {
+            let is_known = self.incidents.iter().any(|known| known.id == incident.id);
+            is_known || incident.keys.iter().any(|key| self.scene.incident_keys.contains(key))
+        };
+        if !all.iter().filter(is_own).eq(self.incidents.iter()) {
+            self.incidents = all.iter().filter(is_own).cloned().collect();
+            (self.wake)();
+        }
     }
 
     /// Describes the panes of the selected service. A replay has only the map.

@@ -21,10 +21,13 @@ use super::{
     tracker::{Input, is_same_program},
     verdict,
 };
+use crate::pane::source::service_key;
 
 /// The most servers whose settings are read to find the callers that no connection shows.
 const MAX_BYSTANDERS: usize = 64;
 const MAX_PORTS: usize = 2;
+/// The threshold of [`Requests::are_failing`].
+const MAX_HEALTHY_ERROR_SHARE: f64 = 0.02;
 
 /// A current finding with its diagnosis.
 #[derive(Clone, Copy)]
@@ -58,6 +61,8 @@ pub(super) struct Scene {
     pub(super) impact: String,
     /// By node ID.
     pub(super) members: HashMap<String, Member>,
+    /// The keys by which incidents name the services of the map.
+    pub(super) incident_keys: BTreeSet<String>,
     pub(super) survey_request: Option<Arc<SurveyRequest>>,
 }
 
@@ -82,16 +87,6 @@ impl<'a> SceneBuilder<'a> {
         centre: Entity,
     ) -> Self {
         let centre = NodeKey::Service(centre);
-        // Requests that no known service has sent come from visitors.
-        for service in all
-            .iter()
-            .filter(|service| service.work.rate.is_some_and(|rate| rate.value > 0.0))
-        {
-            let own = NodeKey::Service(service.entity.clone());
-            if !service.listeners.is_empty() && links.iter().all(|link| link.callee != own) {
-                links.push(Link::new(NodeKey::Visitors, own, false));
-            }
-        }
         let keys = connected(&centre, &links);
         links.retain(|link| keys.contains(&link.caller) && keys.contains(&link.callee));
         let entities = Vec::from_iter(keys.iter().filter_map(|key| match key {
@@ -120,6 +115,11 @@ impl<'a> SceneBuilder<'a> {
             graph: Graph::new(self.centre.id()),
             subject: format!("host {}", self.centre.id()),
             survey_request: Some(Arc::new(self.survey_request())),
+            incident_keys: self
+                .services
+                .iter()
+                .map(|service| service_key(&service.entity))
+                .collect(),
             ..Scene::default()
         };
         scene.graph.edges = self.links.iter().map(edge).collect();
@@ -143,20 +143,7 @@ impl<'a> SceneBuilder<'a> {
             scene.members.insert(node.id.clone(), member);
             scene.graph.nodes.push(node);
         }
-        // Visitors and addresses have no panes of their own, so those of the nearest service stay.
-        for key in self.keys.iter().filter(|key| !matches!(key, NodeKey::Service(_))) {
-            let ends = self
-                .links
-                .iter()
-                .flat_map(|link| [(&link.caller, &link.callee), (&link.callee, &link.caller)]);
-            let neighbours = Vec::from_iter(ends.filter(|(near, _)| *near == key).map(|(_, far)| far));
-            let nearest = self.keys.iter().find(|other| neighbours.contains(other));
-            let neighbour = nearest.and_then(|nearest| scene.members.get(&nearest.id())).cloned();
-            if let Some((member, neighbour)) = scene.members.get_mut(&key.id()).zip(neighbour) {
-                member.panes = neighbour.panes;
-                member.most_relevant = neighbour.most_relevant;
-            }
-        }
+        self.lend_panes(&mut scene.members);
         scene.name = scene
             .graph
             .nodes
@@ -165,6 +152,34 @@ impl<'a> SceneBuilder<'a> {
             .unwrap_or_default();
         verdict::add(&mut scene, self.input);
         scene
+    }
+
+    /// Gives visitors and addresses the panes of the nearest service, and one without requests those of its caller.
+    fn lend_panes(&self, members: &mut HashMap<String, Member>) {
+        for key in &self.keys {
+            let is_service = matches!(key, NodeKey::Service(_));
+            let is_linked = |caller: &NodeKey, callee: &NodeKey| {
+                self.links
+                    .iter()
+                    .any(|link| link.caller == *caller && link.callee == *callee)
+            };
+            let is_neighbour = |other: &&NodeKey| is_linked(other, key) || !is_service && is_linked(key, other);
+            let nearest = self
+                .keys
+                .iter()
+                .find(is_neighbour)
+                .and_then(|other| members.get(&other.id()))
+                .cloned();
+            let Some((member, mut nearest)) = members.get_mut(&key.id()).zip(nearest) else {
+                continue;
+            };
+            if !is_service {
+                member.panes = nearest.panes;
+                member.most_relevant = nearest.most_relevant;
+            } else if let Some(requests) = nearest.panes.remove(&Role::Requests) {
+                member.panes.entry(Role::Requests).or_insert(requests);
+            }
+        }
     }
 
     fn survey_request(&self) -> SurveyRequest {
@@ -197,13 +212,35 @@ impl<'a> SceneBuilder<'a> {
     fn service_node(&self, key: &NodeKey, service: &Service, profile: &Profile) -> Node {
         let mut node = Node::new(key.id(), &profile.name);
         let is_down = service.processes.is_empty() && service.listeners.is_empty();
-        let requests = service.requests.as_ref();
+        let measured = self.input.measured.get(&service.entity);
+        if let Some(measured) = measured {
+            node.rate = Some(measured.rate);
+            node.error_share = measured.error_share;
+            node.latency = measured.latency;
+            node.rate_history.clone_from(&measured.rate_history);
+            node.error_history.clone_from(&measured.error_history);
+        } else if !self.input.is_stale {
+            let work = service.work;
+            node.rate = work.rate.map(|rate| rate.value);
+            node.is_rate_minimum = work.is_rate_minimum;
+            node.error_share = work.failure_share().map(|share| share.value);
+            node.latency = work.latency.map(|latency| latency.value);
+        }
+        // A measurement covers the last seconds and the facts a minute, so it shows a recovery first.
+        let counted = service
+            .requests
+            .as_ref()
+            .filter(|_| measured.is_none() && !self.input.is_stale);
+        let measured_share = measured.and_then(|measured| measured.error_share);
+        let has_errors = counted.is_some_and(Requests::are_failing)
+            || measured_share.is_some_and(|share| share > MAX_HEALTHY_ERROR_SHARE);
+        let has_successes = counted.is_some_and(Requests::are_succeeding) || measured_share.is_some();
         node.health = match &service.problem {
             Some(step) if step.depth == 0 => Health::Failing,
             None if is_down && self.failing_call_to(key).is_some() => Health::Failing,
             Some(_) => Health::Affected,
-            None if is_down || requests.is_some_and(Requests::are_failing) => Health::Affected,
-            None if requests.is_some_and(Requests::are_succeeding) && !self.input.is_stale => Health::Healthy,
+            None if is_down || has_errors => Health::Affected,
+            None if has_successes => Health::Healthy,
             None => Health::Unknown,
         };
         let is_cause = service
@@ -217,13 +254,6 @@ impl<'a> SceneBuilder<'a> {
         } else {
             location(service)
         };
-        if !self.input.is_stale {
-            let work = service.work;
-            node.rate = work.rate.map(|rate| rate.value);
-            node.is_rate_minimum = work.is_rate_minimum;
-            node.error_share = work.failure_share().map(|share| share.value);
-            node.latency = work.latency.map(|latency| latency.value);
-        }
         node
     }
 
@@ -268,7 +298,7 @@ impl<'a> SceneBuilder<'a> {
         Member {
             service: Some(selection(service, profile, problem)),
             finding: problem.map(|problem| Arc::clone(problem.finding)),
-            fields: super::details::fields(service, profile),
+            fields: super::details::fields(service, profile, self.input),
             most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
             panes,
         }

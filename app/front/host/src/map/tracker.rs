@@ -8,9 +8,10 @@ use qd_host::{HostFacts, is_problem};
 use qd_host_model::{HostState, Sample};
 use qd_map_view::{Headline, Health};
 use qd_services::{SelectError, Service, Services, select};
+use qd_services_view::measured::Measurement;
 
 use super::{
-    calls::{CallFinder, Link, NodeKey},
+    calls::{CallFinder, Link, NodeKey, attribute_requests},
     profile::Profile,
     scene::{Problem, Scene, SceneBuilder},
     survey::{Survey, SurveyRequest},
@@ -29,8 +30,18 @@ pub(super) struct Input<'a> {
     pub(super) state: &'a HostState,
     pub(super) facts: &'a HostFacts,
     pub(super) survey: &'a Survey,
+    /// The metrics of the session's traffic panes. The past has none.
+    pub(super) measured: &'a BTreeMap<Entity, Arc<Measurement>>,
     pub(super) is_live: bool,
     pub(super) is_stale: bool,
+}
+
+impl Input<'_> {
+    /// Returns the requests per second of a service, if they are known.
+    pub(super) fn rate(&self, service: &Service) -> Option<f64> {
+        let measured = self.measured.get(&service.entity).map(|measurement| measurement.rate);
+        measured.or(service.work.rate.map(|rate| rate.value))
+    }
 }
 
 /// The memory of a map.
@@ -77,9 +88,8 @@ impl Tracker {
         let call_finder = CallFinder {
             finder: &finder,
             services: &services,
-            window: input.facts.window().map(Arc::as_ref),
             profiles: &self.profiles,
-            survey: input.survey,
+            input,
         };
         let mut links = call_finder.links(problems.iter().map(|problem| problem.diagnosis));
         for link in &mut links {
@@ -90,6 +100,7 @@ impl Tracker {
             }
         }
         self.recall(&mut links, &services, input);
+        attribute_requests(&mut links, &services, input);
 
         let builder = SceneBuilder::new(input, &services, &problems, links, centre);
         let members = builder.services();

@@ -19,13 +19,15 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
     let headline = match (own, nearby) {
         _ if input.is_stale => Headline::new(Health::Affected, "Sampling has stalled, so this map is out of date"),
         (Some(finding), _) => Headline::new(Health::Failing, &finding.summary),
-        _ if centre.health.is_problem() => {
-            let harm = if centre.error_share.is_some() {
-                "fails requests, and no cause is known yet"
-            } else {
-                "is not running"
+        (None, Some(finding)) if centre.health.is_problem() => {
+            Headline::new(Health::Failing, format!("Near {name}: {}", finding.summary))
+        }
+        (None, None) if centre.health.is_problem() => {
+            let text = match centre.error_share {
+                Some(_) => format!("Some recent requests to {name} failed. Press ; and then w to find out why."),
+                None => format!("{name} is not running. Press ; and then w to find out why."),
             };
-            Headline::new(centre.health, format!("{name} {harm}"))
+            Headline::new(centre.health, text)
         }
         // Nothing shows that the centre suffers from it.
         (None, Some(finding)) => Headline::new(Health::Affected, format!("Near {name}: {}", finding.summary)),

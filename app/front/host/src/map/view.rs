@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use qd_core::{Handle, TimeContext, Timestamp};
-use qd_kit::{ActionSpec, Canvas, Cursor, Focus, Line, Tab, View, verbs::SelectedService};
+use qd_kit::{
+    ActionSpec, Canvas, Cursor, Focus, Line, Tab, View,
+    verbs::{SelectedService, ServiceVerb},
+};
 use qd_map_view::{Direction, ServiceMap};
 use qd_pane::{SessionHooks, companions::Companions, incident::Incident};
 use qd_tty::{InputEvent, Rect};
@@ -16,6 +19,7 @@ static TABS: [Tab; 1] = [Tab::custom("Map")];
 pub(super) enum Action {
     Move(Direction),
     ShowDetails,
+    OpenTab,
 }
 
 impl View for MapView {
@@ -45,7 +49,18 @@ impl View for MapView {
         };
         let details = ActionSpec::new("Enter, d", label, Action::ShowDetails).hint(hint);
         let moves = ServiceMap::actions().into_iter().map(|spec| spec.map(Action::Move));
-        let all = [details].into_iter().chain(moves);
+        let is_centre = self
+            .map
+            .selected()
+            .is_some_and(|node| node.id == self.map.graph().centre);
+        let centre = ActionSpec::new("c, J", "open its own tab, with it at the centre", Action::OpenTab)
+            .hint("centre")
+            .require(!is_centre, "it is at the centre")
+            .require(
+                member.is_some_and(|member| member.service.is_some()),
+                "it is no service",
+            );
+        let all = [details].into_iter().chain(moves).chain([centre]);
         all.map(|spec| spec.require(member.is_some(), "the map is empty"))
             .collect()
     }
@@ -53,6 +68,10 @@ impl View for MapView {
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
             Action::Move(direction) => self.map.step(direction),
+            Action::OpenTab => {
+                let service = self.selected().and_then(|member| member.service.as_ref());
+                cx.run_service_verb(ServiceVerb::OpenTab, service.ok_or("no service is selected")?)?;
+            }
             Action::ShowDetails => {
                 let (node, member) = self.map.selected().zip(self.selected()).ok_or("the map is empty")?;
                 cx.show_page(&node.name, super::details::lines(node, member, self.map.graph()));
@@ -79,7 +98,8 @@ impl View for MapView {
     }
 
     fn selected_service(&self, _: &Context) -> Option<SelectedService> {
-        self.selected()?.service.clone()
+        // The map has its own action for that, so that a short hint bar still has room for the other verbs.
+        Some(self.selected()?.service.clone()?.without(ServiceVerb::OpenTab))
     }
 
     fn status(&self, _: &Context) -> String {
@@ -109,6 +129,7 @@ impl View for MapView {
 
 impl SessionHooks for MapView {
     fn poll_events(&mut self, cx: &mut Context) {
+        self.update_incidents();
         if self.companions.is_some() {
             self.update_companions(cx);
         }
@@ -119,7 +140,7 @@ impl SessionHooks for MapView {
     }
 
     fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.source.incidents()
+        self.source.engine().map(|_| Arc::clone(&self.incidents))
     }
 
     fn is_replayed(&self) -> bool {

@@ -7,10 +7,14 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::Wake;
+use qd_diagnosis::Entity;
 use qd_diagnosis_store::ConditionReporter;
 use qd_flows::FlowStore;
 use qd_services::Services;
-use qd_services_view::DiagnosedServices;
+use qd_services_view::{
+    DiagnosedServices,
+    measured::{self, Measurement},
+};
 use qd_traffic::{Control, Event, MonitorConfig, ServiceStatus, Status, Watch};
 
 use crate::flow::{RequestFlow, redact_status};
@@ -26,6 +30,24 @@ struct FeedState {
     watch_id: u64,
     /// The watched service's requests and calls.
     stores: Option<[FlowStore; 2]>,
+}
+
+/// Returns the metrics of a service that runs, for its map.
+fn measurement(service: &ServiceStatus) -> Option<(Entity, Measurement)> {
+    let metrics = service.metrics.as_ref().filter(|_| !service.is_stopped)?;
+    let servers = service
+        .shapes
+        .iter()
+        .filter_map(|shape| shape.server.as_ref()?.parse().ok());
+    let mut measurement = Measurement::default();
+    measurement.source = service.source?.as_str();
+    measurement.rate = metrics.rate;
+    measurement.error_share = metrics.error_percent.map(|percent| percent / 100.0);
+    measurement.latency = metrics.p95;
+    measurement.rate_history.clone_from(&service.rate_history);
+    measurement.error_history.clone_from(&service.error_history);
+    measurement.upstreams = servers.collect();
+    Some((service.info.entity.clone()?, measurement))
 }
 
 /// A running monitor. Dropping it stops the monitor and its child.
@@ -56,6 +78,7 @@ impl Feed {
                     Event::Status(mut status) => {
                         redact_status(&mut status);
                         reporter.report(status.services.iter().filter_map(ServiceStatus::condition));
+                        measured::publish(status.services.iter().filter_map(measurement));
                         let diagnosed = host.and_then(|host| (host.latest)());
                         status.add_problems(diagnosed.as_ref());
                         shared.lock().diagnosed = diagnosed.map(Arc::new);

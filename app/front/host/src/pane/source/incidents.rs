@@ -1,11 +1,16 @@
 //! Lists the machine's incidents for the session.
 
-use qd_diagnosis::{Detail, Diagnosis, EntityKind, Fact, Step};
+use qd_diagnosis::{Detail, Diagnosis, Entity, EntityKind, Fact, Step};
 use qd_host::{HostFacts, is_problem};
 use qd_host_model::HostState;
 use qd_kit::service::ServiceRef;
 use qd_pane::incident::{HarmedService, Incident};
 use qd_why::Target;
+
+/// Returns the key of an incident that harms a service.
+pub(crate) fn service_key(entity: &Entity) -> String {
+    format!("host service {entity}")
+}
 
 /// Returns a step's service, unless its tab could not find it.
 fn service_of(step: &Step) -> Option<HarmedService> {
@@ -49,9 +54,7 @@ fn incident(fact: &Fact, state: &HostState, facts: &HostFacts) -> Option<Inciden
         incident.is_outage = diagnosis.is_outage();
         incident.service = harmed_service(diagnosis);
         let victims = diagnosis.victims();
-        incident
-            .keys
-            .extend(victims.map(|step| format!("host service {}", step.entity)));
+        incident.keys.extend(victims.map(|step| service_key(&step.entity)));
     }
     Some(incident)
 }

@@ -14,6 +14,7 @@ use qd_host::{
 use qd_host_model::{Change, HostSnapshot};
 use qd_pane::{OpenContext, PendingLoads, Recording, Refused, incident::Incident};
 
+pub(crate) use incidents::service_key;
 use live::LiveSource;
 use loader::Loader;
 
