@@ -99,6 +99,7 @@ mod screen;
 mod search;
 mod secret_panes;
 mod secrets;
+mod service_panes;
 mod services;
 mod sessions;
 mod ssh;

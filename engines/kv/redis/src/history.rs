@@ -33,7 +33,10 @@ impl History {
             let is_same_run = old.info.text("run_id") == latest.info.text("run_id");
             // CONFIG RESETSTAT sets the counters to zero.
             let [before, now] = [&old.info, &latest.info].map(|info| info.number("total_commands_processed"));
-            is_same_run && before <= now
+            // Writes that a lower limit refused would pass for writes that do not fit under the new one.
+            let [old_limit, limit] = [&old.info, &latest.info].map(|info| info.number("maxmemory").unwrap_or(0));
+            let has_more_room = old_limit > 0 && (limit == 0 || limit > old_limit);
+            is_same_run && !has_more_room && before <= now
         });
         if let [.., stored, previous] = self.0.as_slice()
             && previous.at.duration_since(stored.at) < WINDOW / SNAPSHOTS_PER_WINDOW
@@ -63,6 +66,21 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_higher_memory_limit_starts_a_new_window() {
+        let mut history = History::default();
+        let spans = ["100", "100", "50", "200"].map(|limit| {
+            history.push(Snapshot {
+                at: Instant::now(),
+                info: Fields::from_iter([("maxmemory", limit)]),
+                own_counts: Fields::default(),
+                stream_groups: Vec::new(),
+            });
+            history.span().is_some()
+        });
+        assert_eq!(spans, [false, true, true, false]);
+    }
 
     #[test]
     fn window_slides_and_a_restart_empties_it() {

@@ -1,21 +1,26 @@
 //! The pane on a service's tab: it reads only the ends of its logs, and sums up their errors for its frame.
 
-use std::time::{Duration, Instant};
+use std::{sync::Arc, time::Duration};
 
-use qd_core::{Severity, Timestamp};
+use qd_core::{Severity, Timestamp, Wake};
 use qd_kit::{format::plural, now};
 use qd_logs_view::Anchor;
+use tokio::{runtime::Handle, sync::Notify, task::JoinSet};
 
 use super::{LogView, folded::FOLDED_LINES};
 
-const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// Each draw folds the last lines again, so a busy log must not cause one for every line.
+const MIN_WAKE_INTERVAL: Duration = Duration::from_millis(500);
 const RECENT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct CompanionState {
     pub(super) is_focused: bool,
-    /// When the errors were counted, and the number of lines then.
-    counted: Option<(Instant, u64)>,
+    changed: Arc<Notify>,
+    /// The task that passes `changed` on to the session. Dropping the set stops it.
+    waker: JoinSet<()>,
+    /// The number of lines when the errors were counted.
+    counted: Option<u64>,
     /// The times of the errors among the last lines.
     errors: Vec<Option<Timestamp>>,
     /// The time of the first of those lines, unless the log starts there.
@@ -23,8 +28,28 @@ pub(super) struct CompanionState {
 }
 
 impl CompanionState {
+    pub(super) fn start(wake: Wake, runtime: &Handle) -> Self {
+        let mut state = Self::default();
+        let changed = Arc::clone(&state.changed);
+        let pass_on = async move {
+            loop {
+                changed.notified().await;
+                wake();
+                tokio::time::sleep(MIN_WAKE_INTERVAL).await;
+            }
+        };
+        state.waker.spawn_on(pass_on, runtime);
+        state
+    }
+
+    /// Returns the function that new lines call. It wakes the session at a bounded rate.
+    fn limited_wake(&self) -> Wake {
+        let changed = Arc::clone(&self.changed);
+        Arc::new(move || changed.notify_one())
+    }
+
     /// Returns the errors of the last minute in a few words, if there are any.
-    pub(super) fn error_summary(&self, now: Timestamp) -> Option<String> {
+    fn error_summary(&self, now: Timestamp) -> Option<String> {
         let is_recent = |time: &Timestamp| now.since(*time) <= RECENT;
         let recent = self.errors.iter().flatten().filter(|time| is_recent(time)).count() as u64;
         let undated = self.errors.iter().filter(|time| time.is_none()).count() as u64;
@@ -38,15 +63,23 @@ impl CompanionState {
 }
 
 impl LogView {
+    /// Makes the session poll the pane whenever its logs change.
+    pub(super) fn watch_logs(&mut self) {
+        let wake = match &mut self.companion {
+            Some(state) => {
+                state.counted = None;
+                state.limited_wake()
+            }
+            None => Arc::clone(&self.wake),
+        };
+        self.wake_guard = self.logs.published().on_change(wake);
+    }
+
     /// Counts the errors among the last lines, if there are new ones. It also runs while the pane is folded.
     pub(super) fn count_errors(&mut self) {
         let Some(state) = &mut self.companion else { return };
         let lines = self.logs.snapshot().lines;
-        // A burst arrives at once, and no later line may come to have it counted.
-        let is_current = |(at, counted): (Instant, u64)| {
-            counted == lines || at.elapsed() < COUNT_INTERVAL && state.error_summary(now().at).is_some()
-        };
-        if state.counted.is_some_and(is_current) {
+        if state.counted == Some(lines) {
             return;
         }
         let Ok(screen) = self.logs.rows(Anchor::End, FOLDED_LINES, 0) else {
@@ -56,7 +89,7 @@ impl LogView {
         let errors = entries.filter(|row| row.level >= Some(Severity::Error));
         state.errors = errors.map(|row| row.time).collect();
         state.cut_at = screen.rows.iter().find_map(|row| row.time).filter(|_| !screen.at_start);
-        state.counted = Some((Instant::now(), lines));
+        state.counted = Some(lines);
     }
 
     /// Returns the summary for the frame, while the pane follows its logs and they are all there.

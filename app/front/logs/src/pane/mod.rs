@@ -207,7 +207,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let view = LogView {
         follower: follower.transpose()?,
         service,
-        companion: is_companion.then(Default::default),
+        companion: is_companion.then(|| companion::CompanionState::start(Arc::clone(&context.wake), context.runtime)),
         is_replayed: context.replay.is_some(),
         excerpt: Default::default(),
         locations,
@@ -256,6 +256,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     pane.cx.set_verb_support(context.verb_support());
     if is_companion {
         pane.cx.allow_compact_form(context.size);
+        pane.view.watch_logs();
     }
     // It shares its tab with other panes, so most lines would be cut before their message.
     pane.view.layout.is_wrapped |= follows_findings || is_companion;

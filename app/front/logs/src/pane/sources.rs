@@ -209,9 +209,9 @@ impl LogView {
     pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds) -> Fallible {
         let before = self.snapshot();
         logs.set_extractors(self.logs.extractors());
-        self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));
         self.publisher = Publisher::start(&logs, &self.publisher.outlet, &feeds.context.runtime);
         (self.job, self.logs, self.feeds) = (None, logs, feeds);
+        self.watch_logs();
         self.nav = Navigation::new(self.nav.height);
         (self.reported_exits, self.reported_problems) = Default::default();
         (self.undo, self.marked, self.ticks, self.excerpt) = Default::default();

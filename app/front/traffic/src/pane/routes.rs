@@ -9,7 +9,7 @@ use qd_core::{
     filter::FieldType::{Duration, Keyword, Number, Text},
 };
 use qd_kit::{
-    ActionSpec, Column, Line, Row, Tab, View,
+    ActionSpec, Canvas, Column, Focus, Line, Row, Tab, TableAreas, View,
     format::{self, filter_value},
     line,
     service::ServiceRef,
@@ -26,6 +26,7 @@ use qd_pane::{
 use qd_services::{Services, select};
 use qd_services_view::DiagnosedServices;
 use qd_traffic::{MonitorConfig, ProbeState, RouteStats, ServiceStatus, Status, Watch};
+use qd_tty::Rect;
 use qd_ui::Role;
 
 use super::{MAX_STATUS_AGE, feed::Feed};
@@ -36,11 +37,10 @@ const COLUMNS: &[Column] = &[
     Column::new("status", 8, Keyword, "status or error code").up_to(18),
     Column::new("req/s", 6, Number, "requests per second in the last 10 seconds").alias("rate"),
     Column::new("p95", 7, Duration, "95th percentile of latency"),
-    Column::new("in 30 s", 8, Number, "requests in the last 30 seconds")
-        .alias("count")
-        .from_table_width(70),
 ];
 const TABS: &[Tab] = &[Tab::table("Routes", COLUMNS)];
+
+const CHART_HEIGHTS: (u16, u16) = (5, 9);
 
 type Context = qd_kit::Context<RoutesView>;
 
@@ -70,6 +70,7 @@ struct RoutesView {
     probe: ProbeState,
     updated_at: Option<qd_core::Timestamp>,
     error: Option<String>,
+    is_focused: bool,
     version: u64,
     wake: Wake,
 }
@@ -98,6 +99,7 @@ pub(super) fn open(
         probe: ProbeState::Starting,
         updated_at: None,
         error: None,
+        is_focused: false,
         version: 0,
         wake: Arc::clone(&context.wake),
     };
@@ -124,6 +126,10 @@ fn resolve<'a>(
     (own, all.iter().find(is_caller))
 }
 
+fn route_key(route: &RouteStats) -> String {
+    format!("{} {:?} {}", route.shape, route.status, route.is_failed)
+}
+
 fn route_row(route: &RouteStats, is_measured: bool) -> Row<String> {
     let status = route.status.as_deref().map(escape_line);
     let status = status.unwrap_or_else(|| if route.is_failed { "failed" } else { "-" }.to_owned());
@@ -140,15 +146,13 @@ fn route_row(route: &RouteStats, is_measured: bool) -> Row<String> {
     } else {
         ""
     };
-    let key = format!("{} {status} {}", route.shape, route.is_failed);
-    Row::new(key, route.shape.clone())
+    Row::new(route_key(route), route.shape.clone())
         .role(role)
         .text(escape_line(&route.shape))
         .cell(format!("{mark}{status}"), status.as_str())
         .accent(accent)
         .value(is_measured.then_some(route.rate), format::rate)
         .cell(text::duration(route.p95), route.p95)
-        .count(route.requests)
 }
 
 impl RoutesView {
@@ -265,6 +269,40 @@ impl View for RoutesView {
         if self.error.is_none() {
             cx.redraw_in(MAX_STATUS_AGE);
         }
+        // The table scrolls with its selection, which would take the failing routes out of view as it sinks.
+        let first = self.shown.as_ref().and_then(|shown| shown.status.routes.first());
+        if let Some(first) = first.filter(|_| !self.is_focused && cx.is_compact()) {
+            cx.select(route_key(first));
+        }
+    }
+
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        if cx.is_detail_open() {
+            return None;
+        }
+        let spare = area.h.saturating_sub(cx.table_height().max(3) + 1);
+        let charts = match self.shown.as_ref().zip(self.updated_at) {
+            Some((shown, at)) if spare >= CHART_HEIGHTS.0 => super::view::charts(&shown.status, at),
+            _ => Vec::new(),
+        };
+        let height = if charts.is_empty() {
+            0
+        } else {
+            spare.min(CHART_HEIGHTS.1)
+        };
+        let table = Rect {
+            h: area.h - height,
+            ..area
+        };
+        let width = area.w / u16::try_from(charts.len()).unwrap_or(1).max(1);
+        for (index, chart) in (0..).zip(&charts) {
+            let left = area.x + index * width + 1;
+            chart.draw(
+                canvas,
+                Rect::new(left, area.y + table.h, width.saturating_sub(2), height),
+            );
+        }
+        Some(TableAreas::new(table, Rect::default()))
     }
 
     fn selected_service(&self, _: &Context) -> Option<SelectedService> {
@@ -304,22 +342,28 @@ impl View for RoutesView {
 
     fn summary(&self, cx: &Context) -> Option<Line> {
         let ShownService { status, is_caller } = self.shown.as_ref()?;
+        let is_uncertain =
+            (status.metrics.as_ref()).is_none_or(|metrics| metrics.errors.is_none() || metrics.is_estimate);
         let (text, role) = match status.notes.first() {
             _ if *is_caller => (
                 format!("all requests of its caller {}", status.info.name),
                 Role::TextWarn,
             ),
             _ if status.routes.is_empty() => return None,
-            Some(note) => (note.clone(), Role::TextWarn),
-            None if cx.is_compact() => return None,
-            None if status.logs.is_empty() => ("from the probe".to_owned(), Role::TextDim),
-            None => (format!("from {}", status.logs.join(", ")), Role::TextDim),
+            Some(note) if is_uncertain || !cx.is_compact() => (note.clone(), Role::TextWarn),
+            _ if cx.is_compact() => return None,
+            _ if status.logs.is_empty() => ("from the probe".to_owned(), Role::TextDim),
+            _ => (format!("from {}", status.logs.join(", ")), Role::TextDim),
         };
         Some(line(escape_line(&text), role))
     }
 }
 
 impl SessionHooks for RoutesView {
+    fn focus_changed(&mut self, focus: Focus) {
+        self.is_focused = focus == Focus::Focused;
+    }
+
     /// Keeps the summary of a folded pane current. That does not keep the probe attached.
     fn poll_events(&mut self, _: &mut Context) {
         let update = self.feed.take();

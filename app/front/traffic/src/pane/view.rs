@@ -45,6 +45,22 @@ fn problem(service: &ServiceStatus) -> Option<Line> {
     })
 }
 
+/// Returns the charts of a service's requests and errors until `time`, once it has had requests.
+pub(super) fn charts(service: &ServiceStatus, time: qd_core::Timestamp) -> Vec<Chart> {
+    if service.protocol.is_none() {
+        return Vec::new();
+    }
+    let chart = |title, role, history: &[Option<f32>]| {
+        let values = history.iter().map(|rate| rate.map(f64::from)).collect();
+        Chart::from_values(title, Unit::Number, role, values, time)
+    };
+    let mut charts = vec![chart("requests/s", Role::TextInfo, &service.rate_history)];
+    if service.metrics.as_ref().is_some_and(|metrics| metrics.errors.is_some()) {
+        charts.push(chart("errors/s", Role::Http5xx, &service.error_history));
+    }
+    charts
+}
+
 impl TrafficView {
     fn is_scanning(&self) -> bool {
         self.status.time == Default::default() && self.error.is_none()
@@ -361,23 +377,9 @@ impl View for TrafficView {
     }
 
     fn charts(&self, cx: &Context) -> Vec<Chart> {
-        let Some(service) = self.current(cx).filter(|it| it.protocol.is_some()) else {
-            return Vec::new();
-        };
-        let chart = |title, role, history: &[Option<f32>]| {
-            Chart::from_values(
-                title,
-                Unit::Number,
-                role,
-                history.iter().map(|it| it.map(f64::from)).collect(),
-                self.status.time,
-            )
-        };
-        let mut charts = vec![chart("requests/s", Role::TextInfo, &service.rate_history)];
-        if service.metrics.as_ref().is_some_and(|it| it.errors.is_some()) {
-            charts.push(chart("errors/s", Role::Http5xx, &service.error_history));
-        }
-        charts
+        self.current(cx)
+            .map(|service| charts(service, self.status.time))
+            .unwrap_or_default()
     }
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {

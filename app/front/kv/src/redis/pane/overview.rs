@@ -256,8 +256,13 @@ pub(super) fn compact_lines(activity: &Activity, sample: Option<&Result<KeySampl
     let width = usize::from(size.cols).min(MAX_LIST_WIDTH);
     let others = [errors(activity), slow_commands(activity), busiest_commands(activity)];
     let others = others.into_iter().filter(|list| !list.rows.is_empty());
+    let lists = Vec::from_iter(std::iter::once(prefixes(sample)).chain(others));
+    let spaced_height: usize = lists.iter().map(|list| list.rows.len().clamp(1, MAX_ROWS) + 2).sum();
     let mut lines = Vec::new();
-    for list in std::iter::once(prefixes(sample)).chain(others) {
+    for list in lists {
+        if spaced_height <= usize::from(size.rows) {
+            lines.push(Line::new());
+        }
         match usize::from(size.rows).saturating_sub(lines.len()) {
             0 => break,
             // A single row goes to the largest prefix instead of its heading.

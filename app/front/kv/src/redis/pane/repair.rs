@@ -38,7 +38,7 @@ impl RedisView {
         if let Some(problem) = verdict.problems.iter_mut().find(|problem| needs_more_memory(problem)) {
             let is_writable = self.attachment.client.allows_writes();
             let keys = if is_writable { "R" } else { "W, then R" };
-            problem.repair = format!("{keys} raises maxmemory; 3 shows what fills it");
+            problem.repair = format!("{keys} raises maxmemory; 3 shows its use");
         }
         let mut problems = verdict.problems.iter_mut();
         if let Some(problem) = problems.find(|problem| problem.can_write == CanWrite::Unknown)
