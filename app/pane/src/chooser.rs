@@ -112,8 +112,8 @@ impl Chooser {
         match target.launch {
             Launch::Configured if self.is_sample() => "Sample",
             Launch::Configured if self.sender.is_none() => "Already open",
-            Launch::Configured => "From the layout",
-            _ => "Manual setup",
+            Launch::Form(..) if target.location.is_empty() => "Manual setup",
+            _ => "From the layout",
         }
     }
 
@@ -132,18 +132,12 @@ impl Chooser {
         for (label, value) in &target.facts {
             lines.extend(labelled(label, Role::TextDim, value, width));
         }
-        let fields = template.iter().flat_map(|template| template.fields);
-        let fields = Vec::from_iter(fields.map(|field| (field.name, field.help)));
         let contents = (self.kind.choice.contents)(target);
-        for (heading, entries) in [("SETTINGS", &fields[..]), ("VIEWS AND KEYS", contents)] {
-            if !entries.is_empty() {
-                lines.extend([Line::new(), line(heading, Role::TextInfo)]);
-            }
-            lines.extend(
-                entries
-                    .iter()
-                    .flat_map(|(label, text)| labelled(label, Role::TextDim, text, width)),
-            );
+        if !contents.is_empty() {
+            lines.extend([Line::new(), line("VIEWS AND KEYS", Role::TextInfo)]);
+        }
+        for (label, text) in contents {
+            lines.extend(labelled(label, Role::TextDim, text, width));
         }
         lines
     }

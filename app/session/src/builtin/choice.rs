@@ -262,7 +262,10 @@ impl View for ChoiceView {
         let text = match self.discovery {
             Discovery::Due | Discovery::Running(_) => "Scanning this machine\u{2026}",
             Discovery::Finished if self.finders.is_empty() => "",
-            Discovery::Finished if self.found.is_empty() => self.chooser.kind().choice.none_found,
+            // The layout's own target is not among those found, although it may be on this machine.
+            Discovery::Finished if self.found.is_empty() && self.chooser.is_sample() => {
+                self.chooser.kind().choice.none_found
+            }
             Discovery::Finished => "Nothing on this machine is contacted until you open it.",
         };
         Some(line(text, Role::TextDim))
