@@ -1,39 +1,54 @@
 //! The lines in which panes draw a diff or a file.
 
 use qd_kit::{Line, line};
-use qd_service_files::{Diff, DiffLine, LineKind};
+use qd_service_files::{Diff, DiffLine, Hunk, LineKind};
 use qd_ui::Role;
 
 fn digits(number: usize) -> usize {
     number.checked_ilog10().map_or(1, |log| log as usize + 1)
 }
 
-/// Returns the lines of a diff. Context is left out if the changes would not fit into `rows` with it.
+/// Returns the lines of a hunk that are at most `context` lines from a change.
+fn with_context(hunk: &Hunk, context: usize) -> impl Iterator<Item = &DiffLine> {
+    let is_near_change = move |index: usize| {
+        let nearby = hunk.lines.iter().take(index + context + 1).skip(index.saturating_sub(context));
+        nearby.map(|line| line.kind).any(|kind| kind != LineKind::Context)
+    };
+    let indexed = hunk.lines.iter().enumerate();
+    indexed.filter_map(move |(index, line)| is_near_change(index).then_some(line))
+}
+
+/// Returns the lines of a diff, with as much context as fits into `rows`. The indentation that all share is left out.
 pub(super) fn diff_lines(diff: &Diff, rows: usize) -> Vec<Line> {
-    let width = digits(diff.lines().map(|line| line.number).max().unwrap_or(0));
+    let shown = |context: usize| diff.hunks.iter().flat_map(move |hunk| with_context(hunk, context));
+    let gaps = diff.hunks.len().saturating_sub(1);
+    let context = [2, 1].into_iter().find(|context| shown(*context).count() + gaps <= rows);
+    let context = context.unwrap_or(0);
+    let width = digits(shown(context).map(|line| line.number).max().unwrap_or(0));
+    let indent_of = |line: &DiffLine| line.text.find(|letter| letter != ' ');
+    let indent = shown(context).filter_map(indent_of).min().unwrap_or(0);
     let to_line = |own: &DiffLine| {
         let role = match own.kind {
             LineKind::Added => Role::DiffAdded,
             LineKind::Removed => Role::DiffRemoved,
             _ => Role::TextDim,
         };
+        let text = own.text.get(indent..).unwrap_or_default();
         let mut spans = vec![
             (format!("{:>width$} ", own.number), Role::TextDim),
-            (format!("{} {}", own.kind.sign(), own.text), role),
+            (format!("{} {text}", own.kind.sign()), role),
         ];
         spans.extend(own.note.map(|note| (format!("  \u{2190} {note}"), Role::TextWarn)));
         spans
     };
-    if diff.lines().count() + diff.hunks.len() > rows.saturating_add(1) {
-        let changed = diff.lines().filter(|line| line.kind != LineKind::Context);
-        return changed.map(to_line).collect();
+    let mut lines = Vec::new();
+    for hunk in &diff.hunks {
+        if context > 0 && !lines.is_empty() {
+            lines.push(line(format!("{:>width$}", "\u{2026}"), Role::TextDim));
+        }
+        lines.extend(with_context(hunk, context).map(to_line));
     }
-    let hunks = Vec::from_iter(
-        diff.hunks
-            .iter()
-            .map(|hunk| Vec::from_iter(hunk.lines.iter().map(to_line))),
-    );
-    hunks.join(&line(format!("{:>width$}", "\u{2026}"), Role::TextDim))
+    lines
 }
 
 /// Returns the lines of a file that have these indexes, with their numbers. Comments are dimmed.
@@ -71,6 +86,7 @@ mod tests {
             Vec::from_iter(diff_lines(&diff, rows).into_iter().map(text))
         };
         assert_eq!(texts(5), ["1   a", "2   b", "3 - port 1", "3 + port 2", "4   c"]);
-        assert_eq!(texts(4), ["3 - port 1", "3 + port 2"]);
+        assert_eq!(texts(4), ["2   b", "3 - port 1", "3 + port 2", "4   c"]);
+        assert_eq!(texts(3), ["3 - port 1", "3 + port 2"]);
     }
 }

@@ -203,6 +203,12 @@ impl FilesView {
         self.selected(cx)?.comparisons.get(self.base)
     }
 
+    /// Returns the number of the first line that matches the search, or else that has changed.
+    fn selected_line(&self, cx: &Context) -> Option<usize> {
+        let matched = self.selected_matches(cx).and_then(|matches| Some(matches.first()? + 1));
+        matched.or_else(|| self.comparison(cx)?.diff.first_line)
+    }
+
     fn service(&self) -> ServiceRef {
         ServiceRef::Local(self.request.name.clone())
     }
@@ -344,8 +350,9 @@ impl View for FilesView {
         self.version += 1;
         match action {
             Action::Edit => {
-                let selected = self.selected_service(cx).ok_or("no file is selected")?;
-                return cx.run_service_verb(ServiceVerb::Edit, &selected);
+                let mut flags = vec![format!("--file={path}")];
+                flags.extend(self.selected_line(cx).map(|line| format!("--mentioned={path}:{line}")));
+                return cx.manage_service("edit", &self.service(), &flags);
             }
             Action::Revert => {
                 let flags = [format!("--file={path}"), format!("--back={}", self.base + 1)];
@@ -377,11 +384,8 @@ impl View for FilesView {
             let is_known = matches!(self.loaded, Some(Ok(_)));
             return is_known.then(|| SelectedService::new(self.service()).without(ServiceVerb::Files));
         };
-        let matched = self.selected_matches(cx).and_then(|matches| Some(matches.first()? + 1));
-        let line = matched.or_else(|| self.comparison(cx)?.diff.first_line);
         let selected = SelectedService::for_file(&file.path).with_service(self.service());
-        let selected = selected.with_file(&file.path, line.map(|line| line as u64));
-        Some(selected.without(ServiceVerb::Files))
+        Some(selected.with_own_key(ServiceVerb::Edit, "e").without(ServiceVerb::Files))
     }
 
     fn rows(&self, _: usize) -> Vec<Row<usize>> {

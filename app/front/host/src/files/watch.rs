@@ -60,7 +60,14 @@ impl Machine {
 /// Returns whether a service's files are tracked without a request. Any other program may be a user's editor or script.
 fn is_tracked(service: &Service) -> bool {
     let is_managed = matches!(service.entity.kind, EntityKind::Unit | EntityKind::Container);
-    !service.servers.is_empty() || service.is_failing() || is_managed && service.is_used()
+    // The ports of another user's server have no visible owner.
+    let is_known_server = || service.program().is_some_and(|program| !program.configuration.is_empty());
+    let is_foreign_daemon = service.main().is_some_and(|main| {
+        let own_uid = rustix::process::geteuid().as_raw();
+        main.ppid == 1 && main.info.uid != Some(own_uid)
+    });
+    let is_active = !service.servers.is_empty() || service.is_failing();
+    is_active || is_managed && service.is_used() || is_foreign_daemon || is_known_server()
 }
 
 /// The files of the machine's services, with their versions.
