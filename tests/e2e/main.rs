@@ -100,6 +100,7 @@ mod search;
 mod secret_panes;
 mod secrets;
 mod service_panes;
+mod service_files;
 mod services;
 mod sessions;
 mod ssh;

@@ -101,6 +101,7 @@ const FAILED: &[State] = &[
 ];
 const DISCONNECTED: &[State] = &[
     ("container", "socket not found"),
+    ("files service=nonesuch", "not found"),
     ("fleet hosts=127.0.0.1:1", "down"),
     ("kernel vm=missing", "not found"),
     ("kube kubeconfig=kubeconfig", "cannot reach"),

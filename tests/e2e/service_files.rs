@@ -1,0 +1,115 @@
+//! Earlier versions of a service's files: in the pane, in records, and reverted.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+use serde_json::Value;
+
+use crate::harness::{House, Term, until};
+
+const OLD: &str = "[shop]\nsession_ttl = 3600\n";
+const NEW: &str = "[shop]\nsession_ttl = 0\n";
+const SERVER: &str = "import socket; s = socket.create_server(('127.0.0.1', 0)); print(flush=True); input()";
+
+/// A server that has `shop.ini` among its arguments.
+struct Shop(Child);
+
+impl Drop for Shop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Starts the server, and a session with its files above a shell.
+fn start(house: &House, config: &Path) -> (Shop, Term) {
+    // Other sessions must not take another test's server for this one.
+    let name = house.path().file_name().unwrap().to_string_lossy().replace('.', "");
+    let script = house.file(&format!("shop{name}.py"), SERVER);
+    let mut command = Command::new("python3");
+    command.arg(script).arg(config).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shop = Shop(command.spawn().unwrap());
+    BufReader::new(shop.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let pane = format!("pane kind=\"files\" focus=#true {{ service \"pid:{}\"; }}", shop.0.id());
+    let layout = house.file("l.kdl", &format!("layout {{ {pane}; pane; }}\n"));
+    let term = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);
+    term.wait_text("session_ttl = 3600");
+    (shop, term)
+}
+
+fn copies(house: &House) -> Vec<String> {
+    let mut pending = vec![house.path().to_owned()];
+    let mut found = Vec::new();
+    while let Some(path) = pending.pop() {
+        match fs::read_dir(&path) {
+            Ok(entries) => pending.extend(entries.flatten().map(|entry| entry.path())),
+            Err(_) if path.to_string_lossy().contains("/recordings/files/") => found.extend(fs::read_to_string(path)),
+            Err(_) => {}
+        }
+    }
+    found
+}
+
+fn record(house: &House, event: &str, file: &Path) -> Value {
+    until(event, || {
+        let output = house.run(&["records", "--json", &format!("event:{event}")]);
+        let lines = String::from_utf8_lossy(&output.stdout).into_owned();
+        let mut records = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        records.find(|record| record["fields"]["file"] == file.to_str().unwrap())
+    })
+}
+
+#[test]
+fn an_edit_is_shown_recorded_and_reverted_after_the_service_has_died() {
+    let house = House::new();
+    let config = house.file("shop.ini", OLD);
+    let (shop, term) = start(&house, &config);
+    until("the copy", || copies(&house).contains(&OLD.to_owned()).then_some(()));
+    drop(shop);
+    fs::write(&config, format!("{NEW}password = plum4711\n")).unwrap();
+    term.wait_text("2 - session_ttl = 3600");
+    term.wait_text("3 + password = [redacted]");
+    let diff = record(&house, "file-changed", &config)["fields"]["diff"].to_string();
+    assert!(diff.contains("+session_ttl = 0") && !diff.contains("plum"), "{diff}");
+    assert!(copies(&house).iter().all(|copy| !copy.contains("plum")));
+
+    term.send("u");
+    term.wait_text("y revert shop.ini");
+    fs::write(&config, "newer").unwrap();
+    term.send("y");
+    term.wait_text("it was edited again");
+    assert_eq!(fs::read_to_string(&config).unwrap(), "newer");
+}
+
+#[test]
+fn a_revert_is_recorded_and_can_be_undone() {
+    let house = House::new();
+    let config = house.file("shop.ini", OLD);
+    let (_shop, term) = start(&house, &config);
+    until("the copy", || copies(&house).contains(&OLD.to_owned()).then_some(()));
+    fs::write(&config, NEW).unwrap();
+    term.wait_text("2 + session_ttl = 0");
+    term.send("u");
+    term.wait_text("y revert shop.ini");
+    term.send("y");
+    assert_eq!(record(&house, "change", &config)["fields"]["verb"], "revert");
+    assert_eq!(fs::read_to_string(&config).unwrap(), OLD);
+    house.ok(&["manage", "revert", "--yes", "--file", config.to_str().unwrap()]);
+    assert_eq!(fs::read_to_string(&config).unwrap(), NEW);
+}
+
+#[test]
+fn without_the_recorder_nothing_is_copied_and_a_backup_is_used() {
+    let house = House::new().config("recorder #false\n");
+    let config = house.file("shop.ini", OLD);
+    house.file("shop.ini.bak", OLD);
+    let (_shop, term) = start(&house, &config);
+    fs::write(&config, NEW).unwrap();
+    term.wait_text("compared with shop.ini.bak");
+    term.wait_text("2 + session_ttl = 0");
+    assert_eq!(copies(&house), Vec::<String>::new());
+}
