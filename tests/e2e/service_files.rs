@@ -31,9 +31,17 @@ fn start(house: &House, config: &Path) -> (Shop, Term) {
     let name = house.path().file_name().unwrap().to_string_lossy().replace('.', "");
     let script = house.file(&format!("shop{name}.py"), SERVER);
     let mut command = Command::new("python3");
-    command.arg(script).arg(config).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command
+        .arg(script)
+        .arg(config)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut shop = Shop(command.spawn().unwrap());
-    BufReader::new(shop.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    BufReader::new(shop.0.stdout.take().unwrap())
+        .lines()
+        .next()
+        .unwrap()
+        .unwrap();
     let pane = format!("pane kind=\"files\" focus=#true {{ service \"pid:{}\"; }}", shop.0.id());
     let layout = house.file("l.kdl", &format!("layout {{ {pane}; pane; }}\n"));
     let term = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);

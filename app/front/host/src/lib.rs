@@ -3,8 +3,8 @@
 mod cli;
 mod discovery;
 mod files;
-mod map;
 mod manage;
+mod map;
 mod pane;
 mod process_logs;
 mod programs;

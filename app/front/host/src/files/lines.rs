@@ -11,7 +11,11 @@ fn digits(number: usize) -> usize {
 /// Returns the lines of a hunk that are at most `context` lines from a change.
 fn with_context(hunk: &Hunk, context: usize) -> impl Iterator<Item = &DiffLine> {
     let is_near_change = move |index: usize| {
-        let nearby = hunk.lines.iter().take(index + context + 1).skip(index.saturating_sub(context));
+        let nearby = hunk
+            .lines
+            .iter()
+            .take(index + context + 1)
+            .skip(index.saturating_sub(context));
         nearby.map(|line| line.kind).any(|kind| kind != LineKind::Context)
     };
     let indexed = hunk.lines.iter().enumerate();
@@ -22,7 +26,9 @@ fn with_context(hunk: &Hunk, context: usize) -> impl Iterator<Item = &DiffLine> 
 pub(super) fn diff_lines(diff: &Diff, rows: usize) -> Vec<Line> {
     let shown = |context: usize| diff.hunks.iter().flat_map(move |hunk| with_context(hunk, context));
     let gaps = diff.hunks.len().saturating_sub(1);
-    let context = [2, 1].into_iter().find(|context| shown(*context).count() + gaps <= rows);
+    let context = [2, 1]
+        .into_iter()
+        .find(|context| shown(*context).count() + gaps <= rows);
     let context = context.unwrap_or(0);
     let width = digits(shown(context).map(|line| line.number).max().unwrap_or(0));
     let indent_of = |line: &DiffLine| line.text.find(|letter| letter != ' ');

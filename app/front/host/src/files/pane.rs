@@ -385,7 +385,11 @@ impl View for FilesView {
             return is_known.then(|| SelectedService::new(self.service()).without(ServiceVerb::Files));
         };
         let selected = SelectedService::for_file(&file.path).with_service(self.service());
-        Some(selected.with_own_key(ServiceVerb::Edit, "e").without(ServiceVerb::Files))
+        Some(
+            selected
+                .with_own_key(ServiceVerb::Edit, "e")
+                .without(ServiceVerb::Files),
+        )
     }
 
     fn rows(&self, _: usize) -> Vec<Row<usize>> {

@@ -61,7 +61,11 @@ impl Machine {
 fn is_tracked(service: &Service) -> bool {
     let is_managed = matches!(service.entity.kind, EntityKind::Unit | EntityKind::Container);
     // The ports of another user's server have no visible owner.
-    let is_known_server = || service.program().is_some_and(|program| !program.configuration.is_empty());
+    let is_known_server = || {
+        service
+            .program()
+            .is_some_and(|program| !program.configuration.is_empty())
+    };
     let is_foreign_daemon = service.main().is_some_and(|main| {
         let own_uid = rustix::process::geteuid().as_raw();
         main.ppid == 1 && main.info.uid != Some(own_uid)

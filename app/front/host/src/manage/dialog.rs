@@ -26,6 +26,9 @@ pub(super) enum Tone {
     Success,
     Warning,
     Error,
+    /// A line of a diff.
+    Added,
+    Removed,
 }
 
 impl Tone {
@@ -36,6 +39,8 @@ impl Tone {
             Self::Heading => ("1", ""),
             Self::Command => ("1;36", "  $ "),
             Self::Success => ("1;32", "\u{2713} "),
+            Self::Added => ("32", ""),
+            Self::Removed => ("31", ""),
             Self::Warning => ("33", "! "),
             Self::Error => ("1;31", "\u{2717} "),
         }

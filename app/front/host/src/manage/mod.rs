@@ -14,6 +14,7 @@ mod known_files;
 mod manager;
 pub(crate) mod recovery;
 mod resolve;
+mod revert;
 
 use qd_command::{Cli, Failure};
 
@@ -46,6 +47,11 @@ pub(crate) enum ManageCommand {
     Restart(ChangeArgs),
     /// Make a service read its configuration again
     Reload(ChangeArgs),
+    /// Return a configuration file to an earlier version, then test it and offer to apply it
+    Revert(revert::RevertArgs),
+    /// Write a file for `qd manage revert`, under sudo
+    #[command(hide = true)]
+    WriteBack(revert::WriteBackArgs),
 }
 
 /// The flags by which a pane runs the command.
@@ -124,6 +130,11 @@ impl ManageCommand {
     fn dialog<'a>(&self, cli: &'a Cli) -> Dialog<'a> {
         match self {
             Self::Edit(args) => Dialog::new(cli, args.pane.pause),
+            Self::Revert(args) => Dialog {
+                is_confirmed: args.yes,
+                ..Dialog::new(cli, args.pane.pause)
+            },
+            Self::WriteBack(_) => Dialog::new(cli, false),
             Self::Test(args) => Dialog::new(cli, args.pane.pause),
             Self::Restart(args) | Self::Reload(args) => Dialog {
                 is_confirmed: args.yes,
@@ -137,6 +148,8 @@ impl ManageCommand {
         let resolve = |args: &ServiceArgs| ManagedService::resolve(&args.service, args.pane.started);
         match self {
             Self::Edit(args) => edit::run(dialog, args),
+            Self::Revert(args) => revert::run(dialog, args),
+            Self::WriteBack(args) => revert::write_back(args),
             Self::Test(args) => apply::test(dialog, &resolve(args)?),
             Self::Restart(args) => apply::change(dialog, &resolve(&args.target)?, Verb::Restart, !args.no_test),
             Self::Reload(args) => apply::change(dialog, &resolve(&args.target)?, Verb::Reload, !args.no_test),
