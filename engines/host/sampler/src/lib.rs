@@ -162,7 +162,7 @@ impl Sampler {
         }
     }
 
-    /// Returns whether `QD_HOST_SCOPE` limits its samples to one process and its descendants.
+    /// Returns whether `QD_HOST_SCOPE` limits its samples to the descendants of one process.
     #[must_use]
     pub fn is_scoped(&self) -> bool {
         self.scope.is_some()

@@ -1,4 +1,4 @@
-//! Limits samples to one process and its descendants, if `QD_HOST_SCOPE` has its pid.
+//! Limits samples to the descendants of one process, if `QD_HOST_SCOPE` has its pid.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -27,8 +27,12 @@ impl Scope {
     /// Removes the other processes with their sockets and exits, and all units and cgroups. The machine's totals stay.
     pub(crate) fn apply(&mut self, sample: &mut Sample, details: &mut SampleDetails) {
         let is_inside = |process: &&Arc<Process>| {
-            let lineage = std::iter::successors(Some(*process), |child| sample.process_by_pid(child.ppid));
-            lineage.take(MAX_TREE_DEPTH).any(|ancestor| ancestor.id.pid == self.root)
+            let ancestors = std::iter::successors(sample.process_by_pid(process.ppid), |child| {
+                sample.process_by_pid(child.ppid)
+            });
+            ancestors
+                .take(MAX_TREE_DEPTH)
+                .any(|ancestor| ancestor.id.pid == self.root)
         };
         let inside = sample.processes.iter().filter(is_inside);
         let pids = HashSet::<u32>::from_iter(inside.map(|process| process.id.pid));
@@ -36,9 +40,14 @@ impl Scope {
 
         sample.processes.retain(|process| pids.contains(&process.id.pid));
         sample.exits.retain(|exit| has_pid(exit.ppid));
-        sample.oom_kills.retain(|kill| has_pid(kill.process.as_ref().map(|process| process.ppid)));
+        sample
+            .oom_kills
+            .retain(|kill| has_pid(kill.process.as_ref().map(|process| process.ppid)));
         let is_owned = |socket: &&Socket| has_pid(socket.owner.map(|owner| owner.pid));
-        update_shared(&mut self.sockets, sample.sockets.iter().filter(is_owned).cloned().collect());
+        update_shared(
+            &mut self.sockets,
+            sample.sockets.iter().filter(is_owned).cloned().collect(),
+        );
         sample.sockets = Arc::clone(&self.sockets);
         sample.deleted_files = Arc::default();
         sample.units = Arc::default();
@@ -46,7 +55,10 @@ impl Scope {
         details.units = Arc::default();
         details.cgroups.clear();
         details.frozen.clear();
-        let notice = format!("Only process {} and its descendants are shown, because {VARIABLE} is set.", self.root);
+        let notice = format!(
+            "Only the descendants of process {} are shown, because {VARIABLE} is set.",
+            self.root
+        );
         sample.notices.insert(0, notice);
     }
 }
@@ -79,7 +91,7 @@ mod tests {
         };
         scope.apply(&mut sample, &mut SampleDetails::default());
         let pids = Vec::from_iter(sample.processes.iter().map(|process| process.id.pid));
-        assert_eq!(pids, [5, 10, 20]);
+        assert_eq!(pids, [5, 20]);
         assert_eq!(*sample.sockets, [socket(Some(5))]);
     }
 }
