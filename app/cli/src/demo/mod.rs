@@ -8,6 +8,7 @@ mod guide;
 mod programs;
 mod samples;
 mod shop;
+mod supervisor;
 mod visitors;
 
 use std::{

@@ -9,25 +9,29 @@ use std::{
     os::unix::{fs::symlink, process::parent_id},
     path::{Path, PathBuf},
     process::{Child, Command, ExitCode, Stdio},
-    time::Duration,
 };
 
-use qd_command::{Failure, ResultExt};
+use qd_command::Failure;
 use qd_core::{Clock, RealClock, Timestamp};
+use qd_os::text::shell_quote;
 use qd_pane::Fronts;
 use rustix::process::{Signal, set_parent_process_death_signal, setsid};
 
-use super::{Addresses, BIN_DIR, guest, isolate, samples, shop};
+use super::{
+    Addresses, BIN_DIR, guest, isolate,
+    samples::{PROXY_CONFIG_FILE, SHOP_CONFIG_FILE},
+    shop, supervisor,
+};
 
 /// The variable that marks one of these programs. Its value is the parent's process ID.
 const PARENT_VARIABLE: &str = "QD_DEMO_PARENT";
 const SUPERVISOR: &str = "supervise";
+const CONTROL: &str = "svc";
 const SHOP: &str = "shop";
 const PROXY: &str = "qd-proxy";
 const STORE: &str = "qd-kv";
 const GUEST: &str = "qd-vm";
 const PROGRAMS: [&str; 5] = [SUPERVISOR, SHOP, PROXY, STORE, GUEST];
-const RESTART_DELAY: Duration = Duration::from_millis(400);
 /// `EX_CONFIG` of sysexits.h.
 const EXIT_FAILURE: u8 = 78;
 
@@ -44,54 +48,56 @@ fn link(dir: &Path, name: &str) -> PathBuf {
     dir.join(BIN_DIR).join(name)
 }
 
-fn command(dir: &Path, name: &str) -> Command {
-    let mut command = Command::new(link(dir, name));
+/// Marks a command as one of the demo's programs.
+pub(super) fn as_child(command: &mut Command) -> &mut Command {
     command
         .env(PARENT_VARIABLE, std::process::id().to_string())
-        .stdin(Stdio::null());
-    command
+        .stdin(Stdio::null())
 }
 
-/// Returns the command that runs a service, with its output and errors in these files of the directory `log`.
-fn supervised(dir: &Path, name: &str, logs: [&str; 2]) -> io::Result<Command> {
+/// Starts a service's supervisor. Its output and errors go to the two files `logs` of the directory `log`.
+fn start_service(dir: &Path, name: &str, command: &str, logs: [&str; 2]) -> io::Result<ChildGuard> {
+    let service_dir = dir.join("service").join(name);
+    fs::create_dir_all(&service_dir)?;
+    let script = format!("#!/bin/sh\ncd {}\n{command}\n", shell_quote(&dir.to_string_lossy()));
+    fs::write(service_dir.join("run"), script)?;
     let open = |log: &str| {
         File::options()
             .create(true)
             .append(true)
             .open(dir.join("log").join(log))
     };
-    let mut supervisor = command(dir, SUPERVISOR);
-    isolate(&mut supervisor, dir);
-    supervisor.arg(name).stdout(open(logs[0])?).stderr(open(logs[1])?);
-    Ok(supervisor)
+    let mut supervisor = Command::new(link(dir, SUPERVISOR));
+    isolate(as_child(&mut supervisor), dir);
+    supervisor
+        .arg(service_dir)
+        .stdout(open(logs[0])?)
+        .stderr(open(logs[1])?);
+    supervisor.spawn().map(ChildGuard)
 }
 
 /// Starts the services in `dir`. They end with the calling thread at the latest.
 pub(super) fn start(dir: &Path, addresses: Addresses) -> io::Result<Vec<ChildGuard>> {
     fs::create_dir(dir.join(BIN_DIR))?;
     fs::create_dir(dir.join("log"))?;
-    for name in PROGRAMS.into_iter().chain(["qd"]) {
+    for name in PROGRAMS.into_iter().chain(["qd", CONTROL]) {
         symlink(qd_pane::executable(), link(dir, name))?;
     }
     let mut running = Vec::new();
     if let Some(address) = addresses.store {
-        let mut store = supervised(dir, STORE, ["store.log"; 2])?;
-        store.args(["kv", "serve", "--listen", &address.to_string(), "--data"]);
-        running.push(ChildGuard(store.arg(dir.join("store")).spawn()?));
+        let command = format!("exec {STORE} kv serve --listen {address} --data store");
+        running.push(start_service(dir, STORE, &command, ["store.log"; 2])?);
     }
     if let Some(address) = addresses.guest {
-        let mut guest = supervised(dir, GUEST, ["invoices.log"; 2])?;
-        guest.args(["vm", "demo", "--headless", "--id", "invoices"]);
-        guest.env(guest::ADDRESS_VARIABLE, address.to_string());
-        running.push(ChildGuard(guest.spawn()?));
+        let variable = guest::ADDRESS_VARIABLE;
+        let command = format!("export {variable}={address}\nexec {GUEST} vm demo --headless --id invoices");
+        running.push(start_service(dir, "invoices", &command, ["invoices.log"; 2])?);
     }
-    let mut shop = supervised(dir, SHOP, ["access.log", "shop.log"])?;
-    shop.arg("--config").arg(dir.join(samples::SHOP_CONFIG_FILE));
-    running.push(ChildGuard(shop.spawn()?));
+    let command = format!("exec {SHOP} --config {SHOP_CONFIG_FILE}");
+    running.push(start_service(dir, SHOP, &command, ["access.log", "shop.log"])?);
     if addresses.proxy.is_some() {
-        let mut proxy = supervised(dir, PROXY, ["proxy.log"; 2])?;
-        proxy.args(["proxy", "--headless", "--workers", "1", "--name", "front", "--config"]);
-        running.push(ChildGuard(proxy.arg(dir.join(samples::PROXY_CONFIG_FILE)).spawn()?));
+        let command = format!("exec {PROXY} proxy --headless --workers 1 --name front --config {PROXY_CONFIG_FILE}");
+        running.push(start_service(dir, PROXY, &command, ["proxy.log"; 2])?);
     }
     Ok(running)
 }
@@ -108,7 +114,14 @@ pub(super) fn kill_node(dir: &Path, store: SocketAddr, node: &str) -> bool {
 ///
 /// The proxy, the store and the guest are ordinary commands of qd, so this returns `None` once it has prepared them.
 pub(crate) fn run_early(name: &str, args: &[OsString], fronts: Fronts) -> Option<ExitCode> {
-    if !PROGRAMS.contains(&name) {
+    if name == CONTROL {
+        return Some(crate::exit_code(match args {
+            [_, flags, dir] if flags == "-t" || flags == "-tu" => supervisor::restart(Path::new(dir)),
+            _ => Err(Failure::usage(
+                "unsupported arguments: the demo's svc takes only -t DIR",
+            )),
+        }));
+    } else if !PROGRAMS.contains(&name) {
         return None;
     }
     let parent: u32 = std::env::var(PARENT_VARIABLE).ok()?.parse().ok()?;
@@ -118,7 +131,7 @@ pub(crate) fn run_early(name: &str, args: &[OsString], fronts: Fronts) -> Option
         return Some(EXIT_FAILURE.into());
     }
     let result = match (name, args) {
-        (SUPERVISOR, [_, program, arguments @ ..]) => supervise(&program.to_string_lossy(), arguments),
+        (SUPERVISOR, [_, dir]) => supervisor::supervise(Path::new(dir)),
         (SHOP, [_, _, config]) => shop::run(Path::new(config), fronts),
         // Unless that fails, the command continues.
         (GUEST, _) => Err(guest::serve_console().err()?),
@@ -136,14 +149,4 @@ pub(super) fn now() -> Timestamp {
 
 pub(super) fn log(level: &str, message: &str) {
     let _disk_full = io::stderr().write_all(format!("{} {level} {message}\n", now()).as_bytes());
-}
-
-/// Runs a program again whenever it has ended.
-fn supervise(name: &str, arguments: &[OsString]) -> Result<(), Failure> {
-    let dir = std::env::current_dir()?;
-    loop {
-        let status = command(&dir, name).args(arguments).status();
-        status.context(format_args!("cannot start {name}"))?;
-        std::thread::sleep(RESTART_DELAY);
-    }
 }

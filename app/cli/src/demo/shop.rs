@@ -64,8 +64,9 @@ fn address(config: &Map<String, Value>, name: &str) -> Result<Option<SocketAddr>
 /// Serves until its configuration changes, so that an edit takes effect without a further step.
 pub(super) fn run(file: &Path, fronts: Fronts) -> Result<(), Failure> {
     std::thread::sleep(STARTUP_TIME);
+    let file = std::path::absolute(file)?;
     let failed = format!("cannot load {}", file.display());
-    let text = fs::read_to_string(file).context(&failed)?;
+    let text = fs::read_to_string(&file).context(&failed)?;
     let config: Map<String, Value> = serde_json::from_str(&text).context(&failed)?;
     let client = fronts.extensions::<StoreClient>().next();
     let store = address(&config, "store").context(&failed)?.zip(client);
@@ -81,7 +82,6 @@ pub(super) fn run(file: &Path, fronts: Fronts) -> Result<(), Failure> {
     let own = own.ok_or_else(|| Failure::failed(format!("{failed}: `listen` is missing")))?;
     let listener = TcpListener::bind(own).context(format_args!("cannot listen on {own}"))?;
     log("INFO", &format!("listening on {own}"));
-    let file = file.to_owned();
     std::thread::Builder::new().spawn(move || {
         while fs::read_to_string(&file).is_ok_and(|current| current == text) {
             std::thread::sleep(RELOAD_INTERVAL);

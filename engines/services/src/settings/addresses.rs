@@ -50,7 +50,8 @@ const SERVER_SECTIONS: [&str; 21] = [
     "uwsgi",
     "aspnetcore",
 ];
-const UPSTREAM_SETTINGS: [&str; 14] = [
+const UPSTREAM_SETTINGS: [&str; 15] = [
+    "endpoints",
     "proxy_pass",
     "fastcgi_pass",
     "uwsgi_pass",

@@ -1,4 +1,4 @@
-//! Reads the programs of supervisord, pm2, runit and users' systemd from their files. No supervisor is contacted.
+//! Reads the programs of supervisord, pm2, runit, daemontools and users' systemd from their files. No supervisor is contacted.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -25,6 +25,8 @@ pub enum Supervisor {
     Runit,
     /// The systemd of one user.
     UserManager,
+    /// daemontools.
+    Daemontools,
 }
 
 /// A program that a supervisor is configured to run.
@@ -49,6 +51,7 @@ impl Supervisor {
             Self::Supervisord => "supervisord",
             Self::Pm2 => "pm2",
             Self::Runit => "runsv",
+            Self::Daemontools => "supervise",
             Self::UserManager => "systemd --user",
         }
     }
@@ -63,7 +66,7 @@ impl Supervisor {
                 process.info.name == "supervisord" || start.any(|word| word.ends_with("bin/supervisord"))
             }
             Self::Pm2 => process.info.name.starts_with("PM2"),
-            Self::Runit => process.info.name == "runsv",
+            Self::Runit | Self::Daemontools => process.info.name == self.as_str(),
             Self::UserManager => process.info.name == "systemd" && process.id.pid != 1,
         }
     }
@@ -78,6 +81,10 @@ impl SupervisedProgram {
             Supervisor::Supervisord => format!("supervisorctl status {name}"),
             Supervisor::Pm2 => format!("pm2 describe {name}"),
             Supervisor::Runit => format!("sv status {name}"),
+            Supervisor::Daemontools => {
+                let script = self.launch.unit_files.first().map_or("", String::as_str);
+                format!("svstat {}", qd_os::text::shell_quote(script.trim_end_matches("/run")))
+            }
             Supervisor::UserManager => format!("systemctl --user status {name}"),
         }
     }
@@ -123,13 +130,28 @@ pub fn supervised_programs(sample: &Sample) -> Vec<SupervisedProgram> {
     let own_pid = std::process::id();
     let mut reader = ConfigReader::new(sample, own_pid, "/");
     let mut found = Vec::new();
-    let container = sample.process_by_pid(own_pid).and_then(|own| own.info.container_id());
+    let own = sample.process_by_pid(own_pid);
+    let container = own.and_then(|own| own.info.container_id());
     let local = || {
         sample
             .processes
             .iter()
             .filter(|process| process.info.container_id() == container)
     };
+    let is_trusted = |process: &&Arc<Process>| [Some(0), own.and_then(|own| own.info.uid)].contains(&process.info.uid);
+    let supervisors = local().filter(|process| Supervisor::Daemontools.is_process(process));
+    for process in supervisors.filter(is_trusted).take(MAX_PROGRAMS) {
+        // It works in the directory of its service.
+        if let Some(directory) = ProcessDir::new(process.id.pid).cwd() {
+            reader.read(&join(&directory, "run"), &mut |path, text| {
+                found.extend(daemontools(path, text))
+            });
+        }
+    }
+    // The rest is found in files, which may describe programs outside the scope.
+    if std::env::var_os("QD_HOST_SCOPE").is_some() {
+        return found;
+    }
     for process in local().filter(|process| Supervisor::Supervisord.is_process(process)) {
         if let Some(path) = ["-c", "--configuration"]
             .iter()
@@ -168,7 +190,15 @@ pub fn supervised_programs(sample: &Sample) -> Vec<SupervisedProgram> {
     });
     for directory in scanned.map(String::as_str).chain(["/etc/service"]) {
         reader.read(&join(directory, "*/run"), &mut |path, text| {
-            found.extend(runit(path, text))
+            // daemontools scans /etc/service too.
+            let is_other = |program: &SupervisedProgram| {
+                let is_same = |known: &SupervisedProgram| {
+                    known.supervisor == Supervisor::Daemontools && known.launch.name == program.launch.name
+                };
+                !found.iter().any(is_same)
+            };
+            let program = runit(path, text).filter(is_other);
+            found.extend(program);
         });
     }
     for path in reader.expand("/home/*/.config/systemd/user/default.target.wants/*.service") {
@@ -314,9 +344,30 @@ fn runit(path: &str, script: &str) -> Option<SupervisedProgram> {
     })
 }
 
+/// Returns the program of a script as runit has it. daemontools keeps no pid file.
+fn daemontools(path: &str, script: &str) -> Option<SupervisedProgram> {
+    let mut program = runit(path, script)?;
+    program.supervisor = Supervisor::Daemontools;
+    program.launch.definition.clear();
+    Some(program)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_script_of_daemontools_gives_the_name_directory_and_command() {
+        let program = daemontools("/s/shop/run", "#!/bin/sh\ncd /srv\nexec shop -c a.json\n").unwrap();
+        assert_eq!(program.status_command(), "svstat /s/shop");
+        let Launch {
+            name,
+            directory,
+            command,
+            ..
+        } = program.launch;
+        assert_eq!([name, directory, command], ["shop", "/srv", "shop -c a.json"]);
+    }
 
     #[test]
     fn a_pid_file_of_pm2_gives_the_name_and_logs() {

@@ -334,6 +334,9 @@ impl ManagedService {
                 return Ok(self.supervisord_plan(launch, own_file, &control));
             }
             Supervisor::Runit => CommandLine::with_rights(true, "sv", &["restart", own_file.trim_end_matches("/run")]),
+            Supervisor::Daemontools => {
+                CommandLine::with_rights(!is_own_file(), "svc", &["-tu", own_file.trim_end_matches("/run")])
+            }
             Supervisor::Pm2 if is_own_file() => CommandLine::new("pm2", &["restart", name]),
             Supervisor::UserManager if is_own_file() => {
                 let unit = format!("{name}.service");

@@ -165,7 +165,13 @@ impl ManagedService {
         match found {
             Ok(service) => Ok(Self::new(service, machine)),
             Err(error @ SelectError::NotFound(_)) => {
-                let manager = (!machine.is_scoped).then(|| Manager::from_name(&name)).flatten();
+                let manager = if machine.is_scoped {
+                    let mut programs = qd_services::settings::supervised_programs(&machine.sample).into_iter();
+                    let program = programs.find(|program| program.launch.name == name);
+                    program.map(|program| Manager::Supervised(Box::new(program)))
+                } else {
+                    Manager::from_name(&name)
+                };
                 let missing = || Failure::failed(format!("{error}; `qd services` lists those that run"));
                 Ok(Self {
                     manager: manager.ok_or_else(missing)?,
