@@ -25,20 +25,28 @@ pub(crate) fn condition_id(step: &Step) -> ConditionId {
     (step.condition.rule.clone(), step.entity.clone())
 }
 
-/// The diagnoses whose causes differ only in their figures.
+/// The properties that the diagnoses of one [`Candidate`] share.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CandidateKey {
+    cause: ConditionId,
+    /// The cause's headline without digits.
+    wording: String,
+    effects: BTreeSet<ConditionId>,
+}
+
+/// The diagnoses that differ only in their figures.
 #[derive(Debug)]
 struct Candidate {
     /// How long it was the cause.
     held: Duration,
-    /// The latest of those with the longest chain of effects.
+    /// The latest of them.
     diagnosis: Diagnosis,
 }
 
 #[derive(Debug)]
 pub(crate) struct CauseTally {
     first: Diagnosis,
-    /// By cause, and by its headline without digits.
-    candidates: BTreeMap<(ConditionId, String), Candidate>,
+    candidates: BTreeMap<CandidateKey, Candidate>,
     /// The conditions that the ranking has made effects of each cause.
     effects: BTreeMap<ConditionId, BTreeSet<ConditionId>>,
     /// The time of the latest window, and its weight.
@@ -73,14 +81,17 @@ impl CauseTally {
         };
         self.last = Some((now, weight));
         let cause = &diagnosis.cause;
-        let wording = cause.headline("", clock).replace(|c: char| c.is_ascii_digit(), "");
-        let key = (condition_id(cause), wording);
+        let key = CandidateKey {
+            cause: condition_id(cause),
+            wording: cause.headline("", clock).replace(|c: char| c.is_ascii_digit(), ""),
+            effects: chain(diagnosis).map(condition_id).collect(),
+        };
         if self.candidates.len() >= MAX_CANDIDATES && !self.candidates.contains_key(&key) {
             return;
         }
         let explained = chain(diagnosis).filter(|effect| !is_later_stop(cause, effect));
-        let others = explained.map(condition_id).filter(|effect| *effect != key.0);
-        self.effects.entry(key.0.clone()).or_default().extend(others);
+        let others = explained.map(condition_id).filter(|effect| *effect != key.cause);
+        self.effects.entry(key.cause.clone()).or_default().extend(others);
         let candidate = self.candidates.entry(key).or_insert_with(|| Candidate {
             held: Duration::ZERO,
             diagnosis: diagnosis.clone(),
@@ -88,9 +99,7 @@ impl CauseTally {
         // A condition that has ceased is only waiting for its recovery to last.
         if cause.until.is_none() {
             candidate.held += weight;
-            if chain(diagnosis).count() >= chain(&candidate.diagnosis).count() {
-                candidate.diagnosis.clone_from(diagnosis);
-            }
+            candidate.diagnosis.clone_from(diagnosis);
         }
     }
 
@@ -98,15 +107,15 @@ impl CauseTally {
     fn explained_time(&self, cause: &ConditionId) -> Duration {
         let is_explained =
             |id: &ConditionId| id == cause || self.effects.get(cause).is_some_and(|all| all.contains(id));
-        let explained = self.candidates.iter().filter(|((id, _), _)| is_explained(id));
+        let explained = self.candidates.iter().filter(|(key, _)| is_explained(&key.cause));
         explained.map(|(_, candidate)| candidate.held).sum()
     }
 
     /// Returns the cause that explains most of the outage, in the words that have its reason and were true for longest.
     pub(crate) fn best(&self) -> &Diagnosis {
-        let best = self.candidates.iter().max_by_key(|((id, _), candidate)| {
+        let best = self.candidates.iter().max_by_key(|(key, candidate)| {
             let has_reason = candidate.diagnosis.cause.condition.reason.is_some();
-            (self.explained_time(id), has_reason, candidate.held)
+            (self.explained_time(&key.cause), has_reason, candidate.held)
         });
         best.map_or(&self.first, |(_, candidate)| &candidate.diagnosis)
     }

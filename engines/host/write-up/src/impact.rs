@@ -1,15 +1,22 @@
 //! Derives the share and the number of a service's failed requests from the counts of overlapping minutes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use qd_core::Timestamp;
-use qd_diagnosis::{Detail, Entity, Requests, Window};
+use qd_diagnosis::{Detail, Entity, Requests, Role, Step, Window};
 use qd_host_model::evidence::ERROR_WINDOW;
 
 /// A service becomes a victim some seconds after its first failures, whose counts must still be known then.
 const MAX_RECENT_COUNTS: usize = 32;
 /// Fewer failures are counted together with the successes from before them.
 const MIN_SERIES: u64 = 5;
+/// A count is renewed every ten seconds while the service has requests.
+const MAX_COUNT_AGE: Duration = Duration::from_secs(15);
+/// A service with more logged errors than this for each failed request loses other work too.
+const MAX_ERRORS_PER_FAILURE: u64 = 2;
 
 /// The requests of one service in about a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,17 +27,31 @@ pub(crate) struct Count {
     failed: u64,
 }
 
+/// Returns the last second in which a request failed, if that is among the recent ones.
+fn last_failure(requests: &Requests) -> Option<Timestamp> {
+    let index = requests.recent.counts.iter().rposition(|[_, failed]| *failed > 0)?;
+    Some(requests.recent.start.after(Duration::from_secs(index as u64)))
+}
+
 /// The latest counts with failures of each service, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct RequestHistory(BTreeMap<Entity, VecDeque<Count>>);
+pub(crate) struct RequestHistory {
+    counts: BTreeMap<Entity, VecDeque<Count>>,
+    last_failures: BTreeMap<Entity, Timestamp>,
+}
 
 impl RequestHistory {
     pub(crate) fn add(&mut self, window: &Window) {
         let mut services = BTreeMap::<&Entity, Count>::new();
         for fact in window.facts.iter().filter(|fact| fact.until.is_none()) {
-            let Detail::Serves(Requests { succeeded, failed, .. }) = &fact.detail else {
+            let Detail::Serves(requests) = &fact.detail else {
                 continue;
             };
+            let Requests { succeeded, failed, .. } = requests;
+            if let Some(time) = last_failure(requests) {
+                let known = self.last_failures.entry(fact.entity.clone()).or_insert(time);
+                *known = time.max(*known);
+            }
             // Each log of a service is counted at a time of its own.
             let from = fact.since.before(ERROR_WINDOW);
             let total = services.entry(&fact.entity).or_insert(Count {
@@ -48,7 +69,7 @@ impl RequestHistory {
             total.failed = total.failed.saturating_add(*failed);
         }
         for (entity, count) in services.into_iter().filter(|(_, count)| count.failed > 0) {
-            let counts = self.0.entry(entity.clone()).or_default();
+            let counts = self.counts.entry(entity.clone()).or_default();
             if counts.back().is_none_or(|last| last.to < count.to) {
                 counts.push_back(count);
                 counts.drain(..counts.len().saturating_sub(MAX_RECENT_COUNTS));
@@ -56,8 +77,24 @@ impl RequestHistory {
         }
     }
 
+    /// Returns when a step last did harm. Errors stay a finding for up to a minute after the last failed request.
+    pub(crate) fn last_harm(&self, step: &Step, now: Timestamp) -> Timestamp {
+        let last_held = step.until.unwrap_or(now);
+        let last_failure = || {
+            let Some(Detail::Logged(errors)) = step.condition.evidence.first() else {
+                return None;
+            };
+            let count = self.counts.get(&step.entity)?.back()?;
+            let are_failed_requests = errors.count <= count.failed.saturating_mul(MAX_ERRORS_PER_FAILURE);
+            let is_usable = step.condition.role == Role::Symptom && last_held.since(count.to) <= MAX_COUNT_AGE;
+            let time = self.last_failures.get(&step.entity).copied();
+            time.filter(|time| are_failed_requests && is_usable && *time >= count.from)
+        };
+        last_failure().map_or(last_held, |time| time.min(last_held))
+    }
+
     pub(crate) fn counts(&self, service: &Entity) -> impl Iterator<Item = &Count> {
-        self.0.get(service).into_iter().flatten()
+        self.counts.get(service).into_iter().flatten()
     }
 }
 

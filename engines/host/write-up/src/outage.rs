@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::{TimeContext, Timestamp};
-use qd_diagnosis::{Change, Detail, Diagnosis, Entity, Step, Visibility, Window};
+use qd_diagnosis::{Change, Detail, Diagnosis, Entity, Role, Step, Visibility, Window};
 
 use crate::{
     cause::{CauseTally, condition_id},
@@ -22,6 +22,11 @@ const MAX_SILENCE: Duration = Duration::from_secs(60);
 const END_PRECISION: Duration = Duration::from_secs(30);
 /// A shorter absence is one finding handing over to the next.
 const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// A running outage has probably ended if no request has failed for this long.
+const QUIET_TIME: Duration = Duration::from_secs(15);
+/// While a program restarts, its log's errors have another service's name for a few windows.
+const MAX_TRANSIENT_WINDOWS: usize = 15;
+const TRANSIENT_FACTOR: usize = 4;
 const MAX_VICTIMS: usize = 32;
 const MAX_CHANGES: usize = 32;
 
@@ -29,6 +34,8 @@ const MAX_CHANGES: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     Running,
+    /// Nothing has failed since [`Outage::last_harm`], but its findings have not ended yet.
+    Recovering,
     /// It ended at [`Outage::last_harm`].
     Ended,
     /// It ended after [`Outage::last_harm`], and before this time.
@@ -44,6 +51,8 @@ pub(crate) struct Victim {
     /// The most links between the cause and it. Users see the deepest.
     pub(crate) depth: usize,
     pub(crate) requests: FailedRequests,
+    /// The number of diagnoses that had it.
+    sightings: usize,
 }
 
 /// The part of an incident in which something failed. A disk may have been filling for days before.
@@ -73,6 +82,8 @@ pub(crate) struct Outage {
     hidden: BTreeSet<String>,
     /// The time of the first window that lacked it.
     absent_at: Option<Timestamp>,
+    /// When a fault, such as a full store, last held. Errors and closed ports are none.
+    last_fault: Option<Timestamp>,
 }
 
 /// Returns the steps that are harm: the victims, or else the cause.
@@ -130,6 +141,7 @@ impl Outage {
             earliest_start: Timestamp(i64::MIN),
             hidden: BTreeSet::new(),
             absent_at: None,
+            last_fault: None,
         }
     }
 
@@ -157,7 +169,13 @@ impl Outage {
         self.incident == incident && previous <= deadline && is_unbroken()
     }
 
-    pub(crate) fn observe(&mut self, diagnosis: &Diagnosis, window: &Window, clock: &TimeContext) {
+    pub(crate) fn observe(
+        &mut self,
+        diagnosis: &Diagnosis,
+        window: &Window,
+        requests: &RequestHistory,
+        clock: &TimeContext,
+    ) {
         let now = window.end;
         self.causes.add(diagnosis, now, clock);
         let was_absent = self.absent_at.take().is_some();
@@ -165,8 +183,11 @@ impl Outage {
         self.last_seen = now;
         self.hidden = hidden_areas(window).cloned().collect();
         self.recorded_id = self.recorded_id.take().or_else(|| recorded_id(diagnosis, window));
+        if diagnosis.cause.condition.role == Role::Fault && diagnosis.cause.until.is_none() {
+            self.last_fault = Some(now);
+        }
         for step in harm(diagnosis) {
-            self.last_harm = self.last_harm.max(step.until.unwrap_or(now));
+            self.last_harm = self.last_harm.max(requests.last_harm(step, now));
             if (self.earliest_start..self.since).contains(&step.since) {
                 (self.since, self.began_earlier) = (step.since, step.condition.began_earlier);
             }
@@ -176,8 +197,10 @@ impl Outage {
                 let victim = self.victims.entry(step.entity.clone()).or_insert_with(|| Victim {
                     name: service_name(step, self.origin),
                     depth: 0,
+                    sightings: 0,
                     requests: FailedRequests::default(),
                 });
+                victim.sightings += 1;
                 victim.depth = victim.depth.max(step.depth);
             }
         }
@@ -204,11 +227,13 @@ impl Outage {
     }
 
     pub(crate) fn status(&self, now: Timestamp) -> Status {
+        let is_quiet = self.last_seen.since(self.last_harm) >= QUIET_TIME;
         match self.absent_at {
             Some(time) if time.since(self.last_seen) <= END_PRECISION => Status::Ended,
             Some(time) => Status::EndedBy(time),
-            None if now.since(self.last_seen) <= MAX_SILENCE => Status::Running,
-            None => Status::Unobserved,
+            None if now.since(self.last_seen) > MAX_SILENCE => Status::Unobserved,
+            None if is_quiet && self.last_fault != Some(self.last_seen) => Status::Recovering,
+            None => Status::Running,
         }
     }
 
@@ -228,6 +253,8 @@ impl Outage {
     /// Returns the victims, those that users see first.
     pub(crate) fn victims_from_outside(&self) -> Vec<(&Entity, &Victim)> {
         let mut victims = Vec::from_iter(&self.victims);
+        let most = victims.iter().map(|(_, victim)| victim.sightings).max().unwrap_or(0);
+        victims.retain(|(_, victim)| victim.sightings > MAX_TRANSIENT_WINDOWS.min(most / TRANSIENT_FACTOR));
         victims.sort_by_key(|(_, victim)| std::cmp::Reverse(victim.depth));
         victims
     }

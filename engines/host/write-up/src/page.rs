@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use qd_core::{Record, Timestamp};
-use qd_diagnosis::{Entity, Role};
-use qd_host_model::ChangeKind;
+use qd_diagnosis::{Entity, Role, Step};
 
 use crate::{
     Sources,
@@ -17,9 +16,12 @@ use crate::{
 const MAX_TITLE_NAMES: usize = 3;
 const MAX_IMPACTS: usize = 5;
 const MAX_OTHER_OUTAGES: usize = 10;
-const MAX_EVIDENCE_LINES: usize = 12;
+const MAX_EVIDENCE: usize = 10;
+const MAX_ALTERNATIVES: usize = 3;
 /// Logs round their times down, so a change may be dated this much after the failures that follow it.
-const TIME_TOLERANCE: Duration = Duration::from_secs(1);
+const TIME_TOLERANCE: Duration = Duration::from_secs(2);
+/// A restart is recorded when its command ends, which may be after the last failure.
+const REPAIR_TOLERANCE: Duration = Duration::from_secs(15);
 /// A first check this long after the start has missed a part of the outage.
 const MAX_DETECTION_TIME: Duration = Duration::from_secs(60);
 
@@ -58,15 +60,15 @@ impl Page<'_> {
             "## Timeline".to_owned(),
             timeline.render(),
         ];
-        let evidence = lead.diagnosis().evidence(self.format.clock).join("\n");
+        let evidence = self.evidence(lead).join("\n");
         if !evidence.is_empty() {
             parts.push("## Evidence for the cause".to_owned());
-            parts.push(self.format.block("text", &evidence, MAX_EVIDENCE_LINES));
+            parts.push(self.format.block("text", &evidence, 4 * MAX_EVIDENCE));
         }
         if !others.is_empty() {
             parts.extend(["## Other incidents".to_owned(), self.others(others)]);
         }
-        let gaps = self.gaps(lead).join("\n");
+        let gaps = self.gaps(lead, &timeline).join("\n");
         if !gaps.is_empty() {
             parts.push("## Missing from this write-up".to_owned());
             parts.push(self.format.block("text", &gaps, usize::MAX));
@@ -83,8 +85,16 @@ impl Page<'_> {
 
     /// Returns the duration, which is a lower bound unless both ends were seen.
     fn length(&self, outage: &Outage) -> String {
-        let length = duration(outage.last_harm.since(outage.since));
-        let is_exact = !outage.began_earlier && matches!(self.status(outage), Status::Ended | Status::Running);
+        let is_running = outage.is_running(self.sources.now);
+        let end = if is_running { outage.last_seen } else { outage.last_harm };
+        // The difference of the two times that the reader sees.
+        let whole_seconds = |time: Timestamp| Timestamp(time.0 - time.0.rem_euclid(1_000_000_000));
+        let length = duration(whole_seconds(end).since(whole_seconds(outage.since)));
+        let is_exact = !outage.began_earlier
+            && matches!(
+                self.status(outage),
+                Status::Ended | Status::Recovering | Status::Running
+            );
         if is_exact { length } else { format!("at least {length}") }
     }
 
@@ -174,7 +184,7 @@ impl Page<'_> {
         );
         let period = match self.status(outage) {
             Status::Running => format!("{length} so far, since {start}"),
-            Status::Ended => format!("{length}, from {start} to {end}"),
+            Status::Ended | Status::Recovering => format!("{length}, from {start} to {end}"),
             Status::EndedBy(_) | Status::Unobserved => format!("{length}, from {start} to {end} or later"),
         };
         match outage.relapses {
@@ -200,6 +210,11 @@ impl Page<'_> {
         let status = self.status(outage);
         let state = match status {
             Status::Running => format!("still going on at {}", time(outage.last_seen)),
+            Status::Recovering => format!(
+                "probably over. Nothing failed after {}, but its findings had not ended yet at {}",
+                time(outage.last_harm),
+                time(outage.last_seen)
+            ),
             Status::Ended => format!("over since {}", time(outage.last_harm)),
             Status::EndedBy(end) => format!("over. It ended between {} and {}", time(outage.last_harm), time(end)),
             Status::Unobserved => format!(
@@ -208,11 +223,16 @@ impl Page<'_> {
             ),
         };
         let end = match status {
-            Status::Ended => outage.last_seen,
+            Status::Ended | Status::Recovering => outage.last_harm.after(REPAIR_TOLERANCE),
             Status::EndedBy(end) => end,
             Status::Running | Status::Unobserved => self.sources.now,
         };
-        let during = || timeline.entries.iter().filter(|entry| entry.time > outage.since);
+        let during = || {
+            timeline
+                .entries
+                .iter()
+                .filter(|entry| entry.time > outage.since.after(TIME_TOLERANCE))
+        };
         let last_of = |kind| during().rfind(|entry| entry.kind == kind && entry.is_success && entry.time <= end);
         let repair = last_of(Kind::Action).or_else(|| last_of(Kind::RelatedChange));
         let check = during().rfind(|entry| entry.kind == Kind::Recovery);
@@ -222,7 +242,10 @@ impl Page<'_> {
         sentences.extend(check.map(|entry| format!("The check at {} found {}", time(entry.time), entry.text)));
         // Findings end only once their harm has stayed away for some seconds.
         if status == Status::Running && check.is_some_and(|check| check.is_success) {
-            sentences[0] = format!("its findings had not ended yet at {}", time(outage.last_seen));
+            sentences[0] = format!(
+                "probably over, but its findings had not ended yet at {}",
+                time(outage.last_seen)
+            );
         }
         sentences.join(". ")
     }
@@ -255,8 +278,22 @@ impl Page<'_> {
         lines.join("\n")
     }
 
-    fn gaps(&self, outage: &Outage) -> Vec<String> {
+    /// Returns the observations behind the cause and its effects. The timeline has the related changes.
+    fn evidence(&self, outage: &Outage) -> Vec<String> {
+        let (diagnosis, clock) = (outage.diagnosis(), self.format.clock);
+        let path = diagnosis.steps().filter(|step| step.is_on_path());
+        let alternative = |step: &Step| format!("Another possible cause: {}.", step.headline(&step.subject(), clock));
+        let mut sentences = Vec::from_iter(path.flat_map(|step| step.evidence(clock)).take(MAX_EVIDENCE));
+        sentences.extend(diagnosis.alternatives.iter().take(MAX_ALTERNATIVES).map(alternative));
+        sentences.dedup();
+        sentences
+    }
+
+    fn gaps(&self, outage: &Outage, timeline: &Timeline<'_>) -> Vec<String> {
         let mut gaps = self.gaps.to_vec();
+        if gaps.is_empty() && timeline.entries.iter().all(|entry| entry.kind != Kind::Shell) {
+            gaps.push("No shell command was recorded. That needs `qd setup --shell-integration`.".to_owned());
+        }
         if outage.first_seen.since(outage.since) > MAX_DETECTION_TIME {
             let time = self.format.date_time(outage.first_seen);
             gaps.push(format!(
@@ -274,7 +311,10 @@ impl Page<'_> {
 /// Returns the last change before the outage that a diagnosis cites, or that was made to one of its services.
 fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
     let is_involved = |name: &String| {
-        let is_cited = outage.changes.iter().any(|change| change.subject == *name);
+        let is_cited = outage
+            .changes
+            .iter()
+            .any(|change| change.subject.ends_with(name.as_str()));
         is_cited
             || outage
                 .diagnosis()
@@ -282,17 +322,18 @@ fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
                 .any(|step| step.is_on_path() && step.name() == name)
     };
     let is_related = |entry: &&Entry| {
-        let is_change = matches!(
-            entry.kind,
-            Kind::Action | Kind::RelatedChange | Kind::Change(ChangeKind::Package)
-        );
+        let is_change = matches!(entry.kind, Kind::Action | Kind::RelatedChange);
         let is_earlier = entry.time <= outage.since.after(TIME_TOLERANCE);
         is_change && is_earlier && entry.is_success && entry.subjects.iter().any(is_involved)
     };
     let related = timeline.entries.iter().filter(is_related);
     // The edit of a file says more than the restart that made it active.
-    let is_file = |entry: &Entry| entry.subjects.iter().any(|subject| subject.starts_with('/'));
+    let is_file =
+        |entry: &Entry| entry.kind != Kind::Action && entry.subjects.iter().any(|subject| subject.starts_with('/'));
     let entry = related.max_by_key(|entry| (is_file(entry), entry.time))?;
-    let lead = duration(outage.since.since(entry.time));
-    Some(format!("{}, {lead} earlier", entry.text))
+    let lead = match outage.since.since(entry.time) {
+        lead if lead < TIME_TOLERANCE => "just before the first failure".to_owned(),
+        lead => format!("{} earlier", duration(lead)),
+    };
+    Some(format!("{}, {lead}", entry.text))
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::{Severity, TimeContext, Timestamp};
-use qd_diagnosis::{Diagnosis, IncidentTracker, Window, diagnose};
+use qd_diagnosis::{Diagnosis, IncidentTracker, Role, Window, diagnose};
 
 use crate::{
     cause::{ConditionId, condition_id},
@@ -16,6 +16,8 @@ use crate::{
 
 /// The recorded facts of a host are current if they are at most this old.
 const MAX_WINDOW_AGE: Duration = Duration::from_secs(15);
+/// Errors that are left this soon after their cause has gone are no new finding.
+const EFFECT_RETENTION: Duration = Duration::from_secs(60);
 /// The limit for one host or cluster, of outages and of findings.
 const MAX_ITEMS: usize = 4096;
 
@@ -46,6 +48,8 @@ struct Scope {
     last_time: Option<Timestamp>,
     outages: Vec<Outage>,
     episodes: Vec<Episode>,
+    /// The conditions that were effects, each with the last time.
+    effects: BTreeMap<ConditionId, Timestamp>,
     requests: RequestHistory,
 }
 
@@ -109,7 +113,7 @@ impl Scope {
         let previous_time = self.last_time.unwrap_or(window.end);
         let mut latest_first = self.outages.iter_mut().rev();
         match latest_first.find(|outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end)) {
-            Some(outage) => outage.observe(diagnosis, window, clock),
+            Some(outage) => outage.observe(diagnosis, window, &self.requests, clock),
             None => {
                 let mut outage = Outage::new(origin, incident, diagnosis, window);
                 // The errors of a log keep their start across a pause of some minutes.
@@ -117,7 +121,7 @@ impl Scope {
                 if earlier.map(|old| old.last_harm).max() >= Some(outage.since) {
                     outage.start_at(window.end);
                 }
-                outage.observe(diagnosis, window, clock);
+                outage.observe(diagnosis, window, &self.requests, clock);
                 self.outages.push(outage);
                 self.outages.drain(..self.outages.len().saturating_sub(MAX_ITEMS));
             }
@@ -141,7 +145,8 @@ impl Scope {
         }
         for diagnosis in problems() {
             let id = condition_id(&diagnosis.cause);
-            if !open.insert(id.clone()) {
+            let is_left_over = diagnosis.cause.condition.role == Role::Symptom && self.effects.contains_key(&id);
+            if is_left_over || !open.insert(id.clone()) {
                 continue;
             }
             // A relapse keeps the finding's start.
@@ -160,6 +165,9 @@ impl Scope {
                 has_ended: false,
             });
         }
+        let effects = problems().flat_map(|found| &found.effects);
+        self.effects.extend(effects.map(|step| (condition_id(step), now)));
+        self.effects.retain(|_, time| now.since(*time) <= EFFECT_RETENTION);
         self.episodes.drain(..self.episodes.len().saturating_sub(MAX_ITEMS));
     }
 }

@@ -1,7 +1,9 @@
 use std::sync::Arc;
 
 use qd_core::{Instant, Mono, Record, Severity, SourceId};
-use qd_diagnosis::{Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, Requests, Role, build};
+use qd_diagnosis::{
+    Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, LoggedErrors, Requests, Role, build,
+};
 
 use super::*;
 
@@ -158,6 +160,31 @@ fn overlapping_counts_of_requests_are_not_added() {
 }
 
 #[test]
+fn an_outage_ends_with_its_last_failed_request_although_its_finding_lingers() {
+    let facts = |second: u64| {
+        let mut errors = condition("errors", Role::Symptom, "shop logs: write refused");
+        errors.evidence = vec![Detail::Logged(build!(LoggedErrors { count: 30 }))];
+        let mut requests = build!(Requests { failed: 30 });
+        requests.recent.start = at(second);
+        requests.recent.counts = vec![[1, u32::from(second <= 30)]];
+        let errors = (second < 75).then(|| fact("shop", 0, Detail::Condition(Arc::new(errors))));
+        Vec::from_iter(
+            errors
+                .into_iter()
+                .chain([fact("shop", second, Detail::Serves(requests))]),
+        )
+    };
+    assert_has(
+        &render(0..=60, 60, &[], facts),
+        &["failed for 30s", "probably over. Nothing failed after 08:00:30"],
+    );
+    assert_has(
+        &render(0..=90, 90, &[], facts),
+        &["failed for 30s", "over since 08:00:30"],
+    );
+}
+
+#[test]
 fn an_outage_is_over_only_if_a_check_saw_that() {
     let running = errors_during(10..=1000);
     assert_has(
@@ -229,7 +256,7 @@ fn the_timeline_has_what_users_did_in_order() {
         &page,
         &[
             "**Changed before:** `/etc/shop.ini changed`, 5s earlier.",
-            "2027-01-15, UTC:\n\n- 08:00:05 Changed: `/etc/shop.ini changed`\n  ```diff\n  -port = 1\n  +port = 2\n  ```\n",
+            "2027-01-15, UTC:\n\n- 08:00:05 File: `/etc/shop.ini changed`\n  ```diff\n  -port = 1\n  +port = 2\n  ```\n",
             "- 08:00:10 Error: `shop logs: write refused`\n- 08:00:30 Note: `called Ann`\n",
             "- 08:01:00 Action: `restarted shop`, with `kill 7`\n- 08:01:01 **The outage ends.**\n",
             "- 08:01:20 Check: `recovered: 0 of 40 requests fail`\n",

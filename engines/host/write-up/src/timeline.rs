@@ -85,6 +85,21 @@ fn distance(a: Timestamp, b: Timestamp) -> Duration {
     a.since(b).max(b.since(a))
 }
 
+/// Returns whether a diagnosis cites a change of the host. It may put a noun before the subject.
+fn is_same_change(cited: &qd_diagnosis::Change, change: &Change) -> bool {
+    cited.subject.ends_with(&change.subject) && distance(cited.time, change.time) <= Duration::from_secs(1)
+}
+
+fn change_label(kind: ChangeKind) -> &'static str {
+    match kind {
+        ChangeKind::Package => "Package",
+        ChangeKind::File => "File",
+        ChangeKind::Start | ChangeKind::Restart => "Service",
+        ChangeKind::Login => "Login",
+        _ => "Host",
+    }
+}
+
 /// Returns a record's entry. A line in a log can have the field `event` too, so each needs more than that.
 fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
     let is_from_session = record.source().as_str() == SESSION_SOURCE;
@@ -116,7 +131,7 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
             entry.is_success = field(record, "outcome")? == "recovered";
             entry
         }
-        "file-changed" if record.get("file").is_some() => new(Kind::RelatedChange, "Changed"),
+        "file-changed" if record.get("file").is_some() => new(Kind::RelatedChange, "File"),
         "command-ended" => {
             // Only a command that was typed in a shell has a duration.
             let Value::Duration(lasted) = record.get("duration")? else {
@@ -163,7 +178,7 @@ impl<'a> Timeline<'a> {
         let end = match status {
             Status::Ended => outage.last_harm.after(AFTERMATH),
             Status::EndedBy(time) => time.after(AFTERMATH),
-            Status::Running | Status::Unobserved => Timestamp(i64::MAX),
+            Status::Running | Status::Recovering | Status::Unobserved => Timestamp(i64::MAX),
         };
         let period = |kind| match kind {
             Kind::Note => outage.since.before(CHANGES_LEAD)..=Timestamp(i64::MAX),
@@ -179,14 +194,35 @@ impl<'a> Timeline<'a> {
         };
         let entries = &mut timeline.entries;
         entries.retain(|entry| period(entry.kind).contains(&entry.time));
-        for change in &outage.changes {
-            timeline.add_change(change.time, Kind::RelatedChange, &change.subject, &change.summary);
-        }
         for change in changes {
-            let kind = Kind::Change(change.kind);
-            if period(kind).contains(&change.time) {
-                timeline.add_change(change.time, kind, &change.subject, &change.summary);
+            let is_cited = |cited| is_same_change(cited, change);
+            // The first start of a service is cited too, but is no change to it.
+            let is_related = change.kind != ChangeKind::Start && outage.changes.iter().any(is_cited);
+            let kind = if is_related {
+                Kind::RelatedChange
+            } else {
+                Kind::Change(change.kind)
+            };
+            if is_related || period(kind).contains(&change.time) {
+                timeline.add_change(
+                    change.time,
+                    kind,
+                    change_label(change.kind),
+                    &change.subject,
+                    &change.summary,
+                );
             }
+        }
+        // A cluster's changes are known only from its diagnoses.
+        let is_unknown = |cited: &&qd_diagnosis::Change| !changes.iter().any(|change| is_same_change(cited, change));
+        for change in outage.changes.iter().filter(is_unknown) {
+            timeline.add_change(
+                change.time,
+                Kind::RelatedChange,
+                "Change",
+                &change.subject,
+                &change.summary,
+            );
         }
         timeline.add_findings(episodes, &period(Kind::Finding), outage, status);
         timeline.add_bounds(outage, status);
@@ -202,23 +238,16 @@ impl<'a> Timeline<'a> {
             .sort_by_key(|entry| (second(entry.time), entry.kind, entry.time));
     }
 
-    /// Adds a change, unless it is listed already, as a file is with its diff.
-    fn add_change(&mut self, time: Timestamp, kind: Kind, subject: &str, summary: &str) {
-        let text = self.format.code(&format!("{subject} {summary}"));
+    /// Adds a change, unless it is that of a file whose diff is listed.
+    fn add_change(&mut self, time: Timestamp, kind: Kind, label: &'static str, subject: &str, summary: &str) {
         let is_listed = |entry: &Entry| {
             let has_diff = entry.block.is_some() && entry.subjects.iter().any(|own| own == subject);
-            let is_cited = entry.kind == Kind::RelatedChange && entry.text == text;
-            (has_diff || is_cited) && distance(entry.time, time) <= CHANGE_TOLERANCE
+            has_diff && distance(entry.time, time) <= CHANGE_TOLERANCE
         };
         if self.entries.iter().any(is_listed) {
             return;
         }
-        let label = match kind {
-            Kind::Change(ChangeKind::Package) => "Package",
-            Kind::Change(ChangeKind::Login) => "Login",
-            _ => "Changed",
-        };
-        let mut entry = Entry::new(time, kind, label, text);
+        let mut entry = Entry::new(time, kind, label, self.format.code(&format!("{subject} {summary}")));
         entry.subjects.push(subject.to_owned());
         self.entries.push(entry);
     }
@@ -246,17 +275,15 @@ impl<'a> Timeline<'a> {
                 1 => headline.clone(),
                 count => format!("{headline}, {count} times"),
             };
-            let ends_with_outage = status != Status::Running
-                && last.since <= outage.last_harm
-                && distance(last.last_held, outage.last_harm) <= END_TOLERANCE;
+            let outage_end = outage.last_harm.before(END_TOLERANCE)..=outage.last_seen.after(END_TOLERANCE);
+            let ends_with_outage = status != Status::Running && outage_end.contains(&last.last_held);
             let lasted = last.last_held.since(first.since);
-            if last.has_ended && !ends_with_outage {
-                if lasted <= END_TOLERANCE {
-                    text = format!("{text}, for {}", duration(lasted));
-                } else {
-                    let entry = Entry::new(last.last_held, Kind::Finding, "Ended", headline);
-                    self.entries.push(entry);
-                }
+            let is_brief = lasted <= END_TOLERANCE && first.since > outage.since.after(END_TOLERANCE);
+            if last.has_ended && is_brief {
+                text = format!("{text}, for {}", duration(lasted));
+            } else if last.has_ended && !ends_with_outage {
+                self.entries
+                    .push(Entry::new(last.last_held, Kind::Finding, "Ended", headline));
             }
             self.entries.push(Entry::new(first.since, Kind::Finding, label, text));
         }
@@ -270,6 +297,7 @@ impl<'a> Timeline<'a> {
         };
         let (time, end) = match status {
             Status::Running => (outage.last_seen, "The outage is still going on"),
+            Status::Recovering => (outage.last_harm, "The last failure so far"),
             Status::Ended => (outage.last_harm, "The outage ends"),
             Status::EndedBy(time) => (time, "The outage is over"),
             Status::Unobserved => (outage.last_seen, "The outage is seen for the last time"),
