@@ -118,6 +118,11 @@ impl FileWatch {
         CURRENT.lock().upgrade()
     }
 
+    /// Returns the containers that this session's host engine has last read.
+    pub(crate) fn latest_containers() -> Vec<Arc<Container>> {
+        Self::current().map_or_else(Vec::new, |watch| watch.containers.lock().clone())
+    }
+
     /// Takes the containers for the next [`FileWatch::observe`].
     pub(crate) fn set_containers(&self, containers: &[Arc<Container>]) {
         containers.clone_into(&mut self.containers.lock());

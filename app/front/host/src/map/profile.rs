@@ -56,7 +56,12 @@ impl Profile {
         }
         self.has_served |= !service.ports().is_empty() || service.requests.is_some();
         self.guest = service.guest_name().map(str::to_owned).or(self.guest.take());
-        self.store_options = crate::discovery::store_options(service, sample).or(self.store_options.take());
+        // The address of a container that has stopped goes to the next one that starts.
+        let earlier = self
+            .store_options
+            .take()
+            .filter(|_| service.entity.kind != EntityKind::Container);
+        self.store_options = crate::discovery::store_options(service, sample).or(earlier);
         let Some(setup) = setup else { return };
         self.is_surveyed = true;
         if self.listeners.is_empty() {

@@ -68,9 +68,12 @@ impl Tracker {
     pub(super) fn update(&mut self, input: &Input<'_>) -> Scene {
         let sample = &*input.state.sample;
         let container_name = |id: &str| input.survey.container_names.get(id).cloned();
+        // Their ports and addresses lead to a container's store.
+        let containers = input.is_live.then(crate::files::FileWatch::latest_containers);
         let finder = input
             .facts
             .service_finder(sample)
+            .with_containers(containers.as_deref().unwrap_or_default())
             .with_container_names(container_name)
             .with_connections();
         let services = finder.all();

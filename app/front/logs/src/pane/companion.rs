@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Severity, Timestamp, Wake};
-use qd_kit::{format::plural, now};
+use qd_kit::{
+    format::{clock, plural},
+    now,
+};
 use qd_logs_view::Anchor;
 use tokio::{runtime::Handle, sync::Notify, task::JoinSet};
 
@@ -11,6 +14,8 @@ use super::{LogView, folded::FOLDED_LINES};
 
 /// Each draw folds the last lines again, so a busy log must not cause one for every line.
 const MIN_WAKE_INTERVAL: Duration = Duration::from_millis(500);
+/// A time of day without its date is clear up to this age.
+const MAX_UNDATED_AGE: Duration = Duration::from_secs(12 * 3600);
 const RECENT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -25,6 +30,7 @@ pub(super) struct CompanionState {
     errors: Vec<Option<Timestamp>>,
     /// The time of the first of those lines, unless the log starts there.
     cut_at: Option<Timestamp>,
+    last_line_at: Option<Timestamp>,
 }
 
 impl CompanionState {
@@ -89,6 +95,7 @@ impl LogView {
         let errors = entries.filter(|row| row.level >= Some(Severity::Error));
         state.errors = errors.map(|row| row.time).collect();
         state.cut_at = screen.rows.iter().find_map(|row| row.time).filter(|_| !screen.at_start);
+        state.last_line_at = screen.rows.iter().rev().find_map(|row| row.time);
         state.counted = Some(lines);
     }
 
@@ -100,7 +107,10 @@ impl LogView {
         }
         let is_interrupted = self.follow_summary().is_some_and(|text| text != "following");
         let is_plain = self.nav.is_following && !is_interrupted && self.filter_text().is_empty();
-        state.error_summary(now().at).filter(|_| is_plain)
+        let at = now().at;
+        let is_today = |time: &Timestamp| at.since(*time) < MAX_UNDATED_AGE;
+        let last_line = || Some(format!("last line {}", clock(state.last_line_at.filter(is_today)?)));
+        state.error_summary(at).or_else(last_line).filter(|_| is_plain)
     }
 }
 
