@@ -56,6 +56,24 @@ pub(super) struct Tracker {
     calls: BTreeMap<(NodeKey, NodeKey), Timestamp>,
 }
 
+/// Returns the guest with a name, or with an ID of `qd vm ls` such as `libvirt:web` or `qemu:812`.
+fn find_guest(id: &str, services: &Services) -> Result<Entity, SelectError> {
+    let is_named = |service: &&Service| match (id.split_once(':'), service.guest_name()) {
+        (Some(("qemu" | "firecracker", pid)), _) => pid.parse().is_ok_and(|pid| service.has_pid(pid)),
+        (Some((_, name)), own) => own == Some(name),
+        (None, own) => own == Some(id),
+    };
+    match Vec::from_iter(services.iter().filter(is_named))[..] {
+        [only] => Ok(only.entity.clone()),
+        [] => Err(SelectError::NotFound(id.to_owned())),
+        ref several => {
+            let pids = several.iter().filter_map(|service| service.main());
+            let names = pids.map(|main| format!("pid:{}", main.id.pid));
+            Err(SelectError::Ambiguous(id.to_owned(), names.collect()))
+        }
+    }
+}
+
 impl Tracker {
     pub(super) fn new(name: &str) -> Self {
         Self {
@@ -120,6 +138,9 @@ impl Tracker {
     /// Returns the service that the user's name stands for. Of several instances it takes one that fails.
     fn resolve(&self, services: &Services, input: &Input<'_>) -> Result<Entity, SelectError> {
         let name = self.name.as_str();
+        if let Some(guest) = name.strip_prefix("guest:") {
+            return find_guest(guest, services);
+        }
         let is_shown_as = |service: &&Service| {
             let stated = service.problem.as_ref().filter(|_| service.main().is_none());
             service.name() == name || stated.is_some_and(|step| step.name() == name)

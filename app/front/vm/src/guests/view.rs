@@ -12,7 +12,7 @@ use qd_os::text::escape_line;
 use qd_pane::choice::RUNNING;
 use qd_tty::Rect;
 use qd_ui::Role;
-use qd_vm_external::{Guest, Operation, State};
+use qd_vm_external::{Guest, Manager, Operation, State};
 
 use super::{
     Context, EngineNotice, GuestsView, Item,
@@ -178,6 +178,10 @@ impl View for GuestsView {
         let mut selected = guest_service(&guest.id, &guest.name).with_own_key(ServiceVerb::Logs, "l");
         if guest.console_log.is_none() && guest.manager_log.is_none() {
             selected = selected.without(ServiceVerb::Logs);
+        }
+        // On KVM, one of our own VMs is a thread of its session, and so is no service on a map.
+        if guest.emulated == Some(false) && guest.manager == Manager::Qd {
+            selected = selected.without(ServiceVerb::OpenTab);
         }
         let restarts = [
             ("U", Operation::Start),

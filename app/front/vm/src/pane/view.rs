@@ -144,7 +144,11 @@ impl View for VmView {
 
     fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
         let id = Some(self.target(cx)).filter(|id| cx.tab() != SNAPSHOTS && self.consoles.contains_key(*id))?;
-        let selected = crate::guests::guest_service(&format!("qd:{id}"), id).without(ServiceVerb::Logs);
+        let mut selected = crate::guests::guest_service(&format!("qd:{id}"), id).without(ServiceVerb::Logs);
+        // On KVM it is a thread of this session, and so is no service on a map.
+        if self.emulation(id).is_none() {
+            selected = selected.without(ServiceVerb::OpenTab);
+        }
         Some(selected.with_own_key(ServiceVerb::Restart, "r"))
     }
 
