@@ -1,10 +1,28 @@
 //! A file with its earlier versions, now or at a time in the past.
 
-use std::fmt;
+use std::{
+    fmt,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use qd_core::{TimeContext, Timestamp};
 
 use crate::{FileContent, ReadError, Version, fallback, read::Stamp};
+
+/// An older time of day could be taken for today's.
+const CLOCK_PERIOD: Duration = Duration::from_secs(20 * 3600);
+
+/// Formats a recent time as `13:40:02`, and an older one as `2026-12-24`.
+#[must_use]
+pub fn time_text(time: Timestamp) -> String {
+    let zone = TimeContext::local(time).zone;
+    let now = Timestamp(0).after(UNIX_EPOCH.elapsed().unwrap_or_default());
+    if now.since(time) < CLOCK_PERIOD {
+        time.time_of_day(&zone)
+    } else {
+        format!("{:.10}", time.date_time(&zone))
+    }
+}
 
 /// The source of an earlier version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,13 +48,8 @@ pub struct EarlierVersion {
 
 impl fmt::Display for EarlierVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = self.version.time;
         match &self.origin {
-            Origin::Copy => write!(
-                f,
-                "the version of {:.19}",
-                time.date_time(&TimeContext::local(time).zone)
-            ),
+            Origin::Copy => write!(f, "the version of {}", time_text(self.version.time)),
             Origin::Git(commit) => write!(f, "git commit {commit}"),
             Origin::Backup(path) => f.write_str(path.rsplit('/').next().unwrap_or(path)),
         }

@@ -15,7 +15,7 @@ mod store;
 mod tracker;
 
 pub use diff::{Diff, DiffLine, Hunk, LineKind};
-pub use history::{EarlierVersion, FileHistory, Lookup, Origin};
+pub use history::{EarlierVersion, FileHistory, Lookup, Origin, time_text};
 pub use paths::configuration_paths;
 pub use read::{FileContent, MAX_FILE_BYTES, ReadError, Version};
 pub use redacted::redacted_lines;

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// The size of the largest file that is read.
 pub const MAX_FILE_BYTES: u64 = 128 << 10;
+/// The longest chain of symbolic links that is checked. A longer one counts as foreign.
+const MAX_LINKS: usize = 8;
 const PRIVATE_KEY_MARK: &[u8] = b"PRIVATE KEY-----";
 
 /// The reason why a file's content is not available.
@@ -37,6 +39,9 @@ pub enum ReadError {
     /// It is on a network or FUSE mount, where a read can block for ever.
     #[error("it is on a network mount")]
     Remote,
+    /// A link of a user who may be unable to read the file leads to it.
+    #[error("another user's link leads to it")]
+    ForeignLink,
     /// It changed while it was read.
     #[error("it is being written")]
     Changing,
@@ -137,6 +142,20 @@ fn starts_key_file(line: &[u8]) -> bool {
     line.starts_with(b"-----BEGIN") && line.trim_ascii_end().ends_with(PRIVATE_KEY_MARK)
 }
 
+/// Returns whether a path passes a symbolic link of a user who is not `trusted`.
+///
+/// A service can replace its own file by a link, and so could get any private file into the reports of root's session.
+fn has_foreign_link(path: &Path, trusted: &[u32], depth: usize) -> bool {
+    path.ancestors().any(|part| {
+        let Ok(destination) = fs::read_link(part) else {
+            return false;
+        };
+        let is_trusted = part.symlink_metadata().is_ok_and(|link| trusted.contains(&link.uid()));
+        let next = part.parent().unwrap_or(part).join(destination);
+        !is_trusted || depth >= MAX_LINKS || has_foreign_link(&next, trusted, depth + 1)
+    })
+}
+
 /// A file as it is now.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -163,6 +182,11 @@ impl FileContent {
             return Err(ReadError::Irregular);
         } else if has_secret_name(Path::new(path)) || has_secret_name(&target) {
             return Err(ReadError::Secret);
+        }
+        let is_public = metadata.mode() & 0o004 != 0;
+        let trusted = [metadata.uid(), rustix::process::geteuid().as_raw(), 0];
+        if !is_public && has_foreign_link(Path::new(path), &trusted, 0) {
+            return Err(ReadError::ForeignLink);
         }
         let mut bytes = Vec::new();
         if metadata.len() > 0 {
@@ -228,5 +252,17 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, dir.path().join("pipe.conf"), Mode::RWXU).unwrap();
         assert_eq!(read("pipe.conf"), Err(ReadError::Irregular));
         assert_eq!(read("absent.conf"), Err(ReadError::NotFound));
+    }
+
+    #[test]
+    fn a_link_is_foreign_unless_its_owner_is_trusted() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        fs::create_dir(root.join("v1")).unwrap();
+        symlink("v1", root.join("current")).unwrap();
+        let own = rustix::process::geteuid().as_raw();
+        assert!(has_foreign_link(&root.join("current/app.conf"), &[own + 1], 0));
+        assert!(!has_foreign_link(&root.join("current/app.conf"), &[own], 0));
+        assert!(!has_foreign_link(&root.join("v1/app.conf"), &[own + 1], 0));
     }
 }

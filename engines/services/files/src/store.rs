@@ -31,7 +31,10 @@ const SERVICES_DIR: &str = "services";
 /// Returns the start of the SHA-256 of bytes, in hexadecimal digits.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     let start = Sha256::digest(bytes).into_iter().take(16);
-    format!("{:032x}", start.fold(0, |all: u128, byte| (all << 8) | u128::from(byte)))
+    format!(
+        "{:032x}",
+        start.fold(0, |all: u128, byte| (all << 8) | u128::from(byte))
+    )
 }
 
 /// Returns whether a file has a secret, which keeps its copies off the disk.

@@ -23,7 +23,7 @@ fn with_context(hunk: &Hunk, context: usize) -> impl Iterator<Item = &DiffLine> 
 }
 
 /// Returns the lines of a diff, with as much context as fits into `rows`. The indentation that all share is left out.
-pub(super) fn diff_lines(diff: &Diff, rows: usize) -> Vec<Line> {
+pub(crate) fn diff_lines(diff: &Diff, rows: usize) -> Vec<Line> {
     let shown = |context: usize| diff.hunks.iter().flat_map(move |hunk| with_context(hunk, context));
     let gaps = diff.hunks.len().saturating_sub(1);
     let context = [2, 1]
@@ -74,7 +74,7 @@ pub(super) fn numbered_lines(lines: &[String], indexes: impl Iterator<Item = usi
 }
 
 /// Returns the size of a diff, as `+2 -1`.
-pub(super) fn diff_size(diff: &Diff) -> String {
+pub(crate) fn diff_size(diff: &Diff) -> String {
     format!("+{} -{}", diff.count(LineKind::Added), diff.count(LineKind::Removed))
 }
 

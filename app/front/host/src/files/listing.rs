@@ -32,8 +32,6 @@ pub(super) struct ListingRequest {
 pub(super) struct Comparison {
     pub(super) diff: Diff,
     pub(super) origin: Origin,
-    /// When the file got the earlier content.
-    pub(super) since: Timestamp,
     /// The source of the earlier version, in words.
     pub(super) base: String,
 }
@@ -137,7 +135,6 @@ impl ListedFile {
             comparisons.extend(history.earlier.iter().map(|earlier| Comparison {
                 diff: Diff::new(&earlier.version.bytes, &version.bytes, redactor),
                 origin: earlier.origin.clone(),
-                since: earlier.version.time,
                 base: earlier.to_string(),
             }));
             let earlier = Vec::from_iter(history.earlier.iter().map(|old| old.version.bytes.as_slice()));

@@ -8,5 +8,6 @@ pub(crate) mod versions;
 mod watch;
 
 pub(crate) use change::{ChangeDiff, ChangeDiffRequest};
+pub(crate) use lines::{diff_lines, diff_size};
 pub(crate) use pane::KIND;
 pub(crate) use watch::FileWatch;

@@ -1,8 +1,8 @@
 //! The `files` pane: a service's configuration files, and the diff or the content of the selected one.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use qd_core::{Fields, Filter, Schema, TimeContext, Timestamp, ValueRef, Wake, filter::FieldType};
+use qd_core::{Fields, Filter, Schema, Timestamp, ValueRef, Wake, filter::FieldType};
 use qd_kit::{
     ActionSpec, Canvas, Column, Detail, Field, FieldKind, InputError, Line, Row, Tab, TableAreas, View, format, line,
     service::ServiceRef,
@@ -14,7 +14,7 @@ use qd_pane::{
     LoadGuard, OpenContext, Pane, PaneKind, PaneTemplate, PendingLoads, Refused, SessionHooks, TimeMode, base_dir,
     option, view::no_match_text,
 };
-use qd_service_files::{Origin, ReadError};
+use qd_service_files::{Origin, ReadError, time_text};
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 
@@ -55,8 +55,6 @@ const COLUMNS: &[Column] = &[
 ];
 /// A lower pane shows only the selected file, whose header then has its position in the list.
 const MIN_LIST_HEIGHT: u16 = 11;
-/// An older time is shown as its date.
-const CLOCK_PERIOD: Duration = Duration::from_secs(20 * 3600);
 
 type Context = qd_kit::Context<FilesView>;
 type Loaded = Result<Arc<Listing>, String>;
@@ -160,27 +158,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     Ok(Box::new(context.pane(view, spec)?))
 }
 
-/// Formats a recent time as `13:40:02`, and an older one as `2026-12-24`.
-fn time_text(time: Timestamp) -> String {
-    if qd_kit::now().at.since(time) < CLOCK_PERIOD {
-        format::clock(time)
-    } else {
-        format!("{:.10}", time.date_time(&TimeContext::local(time).zone))
-    }
-}
-
 /// Returns when a file changed, as `at 13:40:02` or `on 2026-12-24`.
 fn when(time: Timestamp) -> String {
     let text = time_text(time);
     format!("{} {text}", if text.contains(':') { "at" } else { "on" })
-}
-
-/// Names the earlier version of a comparison in a few words.
-fn base_text(comparison: &Comparison) -> String {
-    match comparison.origin {
-        Origin::Copy => format!("the version of {}", time_text(comparison.since)),
-        _ => comparison.base.clone(),
-    }
 }
 
 impl FilesView {
@@ -292,7 +273,7 @@ impl FilesView {
             return (format!("last {changed}"), numbered_lines(lines, 0..lines.len()));
         };
         let is_last_edit = self.base == 0 && comparison.origin == Origin::Copy;
-        let source = (!is_last_edit).then(|| line(format!("compared with {}", base_text(comparison)), Role::TextInfo));
+        let source = (!is_last_edit).then(|| line(format!("compared with {}", comparison.base), Role::TextInfo));
         let rows = self.size.rows - self.list_height(self.size.rows, cx);
         let rows = usize::from(rows).saturating_sub(1 + usize::from(source.is_some()));
         (

@@ -6,9 +6,8 @@ use std::{
 };
 
 use qd_command::{Failure, ResultExt};
-use qd_service_files::{
-    Diff, EarlierVersion, FileContent, FileHistory, LineKind, Lookup, Replacement, configuration_paths,
-};
+use qd_service_files::{Diff, EarlierVersion, FileContent, FileHistory, Lookup, Replacement, configuration_paths};
+use qd_ui::Role;
 
 use super::{
     Next, PaneArgs,
@@ -17,10 +16,12 @@ use super::{
     dialog::{Dialog, Tone, show},
     resolve::ManagedService,
 };
-use crate::files::versions::Versions;
+use crate::files::{diff_lines, diff_size, versions::Versions};
 
 /// Both versions of the largest file as JSON, in which a byte takes up to four.
 const MAX_REPLACEMENT_BYTES: u64 = 2 << 20;
+/// The rows that follow the diff, if the operation and the command each wrap once.
+const QUESTION_ROWS: u16 = 7;
 
 #[derive(clap::Args)]
 pub(crate) struct RevertArgs {
@@ -81,18 +82,17 @@ fn refusal(subject: &str, reason: impl std::fmt::Display) -> Failure {
     Failure::failed(format!("cannot revert {subject}: {reason}"))
 }
 
+/// Shows a diff with as much context as leaves it on the screen above the question.
 fn show_diff(diff: &Diff) {
-    for hunk in &diff.hunks {
-        show(Tone::Plain, &hunk.header);
-        for line in &hunk.lines {
-            let tone = match line.kind {
-                LineKind::Added => Tone::Added,
-                LineKind::Removed => Tone::Removed,
-                _ => Tone::Plain,
-            };
-            let note = line.note.map(|note| format!("  ({note})")).unwrap_or_default();
-            show(tone, &format!("{} {}{note}", line.kind.sign(), line.text));
-        }
+    let rows = rustix::termios::tcgetwinsize(io::stdout()).map_or(u16::MAX, |size| size.ws_row);
+    for line in diff_lines(diff, rows.saturating_sub(QUESTION_ROWS).into()) {
+        let tone = line.iter().find_map(|(_, role)| match role {
+            Role::DiffAdded => Some(Tone::Added),
+            Role::DiffRemoved => Some(Tone::Removed),
+            _ => None,
+        });
+        let text = String::from_iter(line.into_iter().map(|(text, _)| text));
+        show(tone.unwrap_or(Tone::Plain), &text);
     }
 }
 
@@ -129,13 +129,16 @@ fn revert(
 ) -> Result<bool, Failure> {
     let path = file.path.as_str();
     let replacement = Replacement::new(file, &earlier.version).map_err(|error| refusal(path, error))?;
-    show_diff(&Diff::new(&file.bytes, &earlier.version.bytes, &versions.redactor));
-    show(Tone::Plain, "");
+    let diff = Diff::new(&file.bytes, &earlier.version.bytes, &versions.redactor);
+    show_diff(&diff);
+    let target = file.target.display();
     show(
         Tone::Heading,
-        &format!("To return to {earlier}, qd makes this change in"),
+        &format!(
+            "To return to {earlier}, qd writes this change ({}) to {target}",
+            diff_size(&diff)
+        ),
     );
-    show(Tone::Heading, &file.target.to_string_lossy());
     let root_command = root_command(&file.target);
     if let Some(command) = &root_command {
         show(Tone::Command, &command.to_string());
@@ -154,7 +157,7 @@ fn revert(
     let command = if let Some(command) = root_command {
         let status = write_as_root(&command, &replacement).map_err(|error| command.spawn_failure(&error))?;
         if !status.success() {
-            return Err(refusal(path, format!("sudo ended with {status}")));
+            return Err(refusal(path, format!("the command failed ({status})")));
         }
         command.to_string()
     } else {
