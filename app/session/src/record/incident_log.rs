@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 const REDISCOVERY_TIME: Duration = Duration::from_secs(60);
 /// Ended entries are kept so that an outage that is found again, or returns, does not ring again.
 const MAX_ENDED: usize = 64;
-/// The most IDs, and the most keys, of one entry. A crash loop can bring a new key with each pid.
+/// The most IDs, keys and services of one entry. A crash loop can bring a new key with each pid.
 const MAX_ALIASES: usize = 128;
 
 /// The incidents of one pane.
@@ -59,6 +59,8 @@ pub(super) struct Entry {
     pub(super) subject: String,
     /// The harmed service's name, and the pane that leads its tab.
     pub(super) service: Option<(String, PaneSpec)>,
+    /// The services that it named before its cause was refined, oldest first. Their tabs still show it.
+    pub(super) earlier_services: Vec<(String, PaneSpec)>,
     pub(super) since: Timestamp,
     pub(super) end: Option<(Outcome, Timestamp)>,
     /// Since when no pane has reported it. A new server starts that wait anew.
@@ -102,7 +104,14 @@ impl Entry {
         self.rule.clone_from(&incident.rule);
         self.subject.clone_from(&incident.subject);
         let service = incident.service.as_ref();
-        self.service = service.map(|service| (service.name.clone(), service.tab_spec()));
+        let service = service.map(|service| (service.name.clone(), service.tab_spec()));
+        if let Some(earlier) = std::mem::replace(&mut self.service, service)
+            && self.service.as_ref() != Some(&earlier)
+            && !self.earlier_services.contains(&earlier)
+            && self.earlier_services.len() < MAX_ALIASES
+        {
+            self.earlier_services.push(earlier);
+        }
     }
 
     /// Applies the panes' reports of this outage.
@@ -198,6 +207,9 @@ impl IncidentLog {
 
 #[cfg(test)]
 mod tests {
+    use qd_kit::service::ServiceRef;
+    use qd_pane::incident::HarmedService;
+
     use super::*;
 
     const RECOVERED: Transition = Transition::Ended(Outcome::Recovered);
@@ -266,6 +278,21 @@ mod tests {
         fixture.check(9, &[&found], &[(Transition::Began, "c")]);
         assert_eq!(fixture.log.due(), None);
         fixture.check(20, &[&found.map(ended)], &[(RECOVERED, "a"), (RECOVERED, "c")]);
+    }
+
+    #[test]
+    fn a_refined_outage_remembers_the_services_that_it_has_named() {
+        let mut entry = Entry::default();
+        for name in ["shop", "shop", "redis", "shop", "nginx"] {
+            let mut incident = outage("a", name);
+            incident.service = Some(HarmedService::new(name, ServiceRef::Local(name.to_owned())));
+            entry.describe_as(&incident);
+        }
+        let services = entry.service.iter().chain(&entry.earlier_services);
+        assert_eq!(
+            Vec::from_iter(services.map(|(name, _)| name)),
+            ["nginx", "shop", "redis"]
+        );
     }
 
     #[test]

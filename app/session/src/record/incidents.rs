@@ -53,9 +53,13 @@ pub(crate) enum IncidentTarget {
     Finding(PaneId, Record),
 }
 
-/// Returns the pane that leads the tab of an entry's service, if that is open.
+/// Returns the pane that leads an open tab of an entry's service, or else of one that the entry has named before.
 fn service_pane(entry: &Entry, model: &Model) -> Option<PaneId> {
-    let (name, wanted) = entry.service.as_ref()?;
+    let mut services = entry.service.iter().chain(&entry.earlier_services);
+    services.find_map(|(name, spec)| leader_of(name, spec, model))
+}
+
+fn leader_of(name: &str, wanted: &PaneSpec, model: &Model) -> Option<PaneId> {
     let is_leader = |id: &PaneId| {
         let spec = model.pane(*id).map(|pane| &pane.spec);
         spec.is_some_and(|spec| {
