@@ -101,6 +101,7 @@ mod secret_panes;
 mod secrets;
 mod service_panes;
 mod service_files;
+mod service_map;
 mod services;
 mod sessions;
 mod ssh;

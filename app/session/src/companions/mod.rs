@@ -83,6 +83,11 @@ impl FollowedTabs {
         Some(tab.leader)
     }
 
+    /// Returns whether a tab follows this pane.
+    pub(crate) fn is_leader(&self, pane: PaneId) -> bool {
+        self.0.values().any(|tab| tab.leader == pane)
+    }
+
     /// Makes a tab follow the first of `leaders` that is in it. The model must have that tab's size.
     pub(crate) fn follow(
         &mut self,

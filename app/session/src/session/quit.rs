@@ -42,6 +42,8 @@ enum Destination {
     Opener(PaneId),
     /// The pane that this one follows. Both stay open.
     Leader(PaneId),
+    /// Another tab, once this one is closed. It is for a leader whose origin is unknown, as after a restore.
+    OtherTab,
 }
 
 pub(super) fn is_quit_key(key: &KeyEvent) -> bool {
@@ -94,7 +96,8 @@ impl Session {
         let opener = self.model.opener(id).or(is_tool.then_some(FIRST_PANE));
         let caller = self.model.caller(id).map(Destination::Caller);
         let exit = self.settings.is_temporary().then_some(Destination::Exit);
-        caller.or(opener.map(Destination::Opener)).or(exit)
+        let other_tab = (self.followed.is_leader(id) && self.model.tabs().len() > 1).then_some(Destination::OtherTab);
+        caller.or(opener.map(Destination::Opener)).or(other_tab).or(exit)
     }
 
     /// Returns whether a pane takes no text, so that `q` is free.
@@ -118,6 +121,7 @@ impl Session {
             // The bar of a console already offers Esc for this.
             Destination::Opener(_) => self.settings.tool().map(|_| "back"),
             Destination::Leader(_) => Some("back"),
+            Destination::OtherTab => Some("close"),
             Destination::Outside | Destination::Caller(_) if self.panes.is_service(id) => Some("to shell"),
             _ => Some("quit"),
         }
@@ -133,6 +137,7 @@ impl Session {
             Destination::Exit => self.run_actions(client, &[Action::Detach]),
             _ if is_tool && key.mods.contains(Mods::CTRL) => self.run_actions(client, &[Action::Detach]),
             Destination::Leader(leader) => self.run_actions(client, &[Action::FocusPane(leader)]),
+            Destination::OtherTab => self.close_if_idle(client, id),
             Destination::Outside => {
                 self.close_if_idle(client, id);
                 self.outside_views.claimed.retain(|(other, _)| *other != client);

@@ -99,10 +99,13 @@ impl Drawing<'_> {
         } else {
             &self.branches[branch.parent?]
         };
+        let callee = &self.graph.nodes[callee.node];
         let health = match edge.failure {
             Some(_) => Health::Failing,
             None if edge.is_assumed => Health::Unknown,
-            None => self.graph.nodes[callee.node].health,
+            // Its problem is not one of these calls, or it has just recovered.
+            None if callee.error_share == Some(0.0) => callee.health.min(Health::Affected),
+            None => callee.health,
         };
         Some((edge, health))
     }

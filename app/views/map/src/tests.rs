@@ -1,1 +1,163 @@
 //! Tests of the drawn map.
+
+use std::time::Duration;
+
+use qd_frame::{ColorDepth, Frame};
+use qd_kit::{Canvas, Focus};
+use qd_tty::Size;
+use qd_ui::{Glyphs, ResolvedTheme, Theme};
+
+use crate::{Direction, Edge, Graph, Headline, Health, Node, ServiceMap, percent};
+
+/// Returns a graph of nodes about which nothing is known.
+fn graph(centre: &str, calls: &[(&str, &str)]) -> Graph {
+    let mut graph = Graph::new(centre);
+    for name in calls.iter().flat_map(|(caller, callee)| [*caller, *callee]) {
+        if graph.node(name).is_none() {
+            graph.nodes.push(Node::new(name, name));
+        }
+    }
+    graph.edges = calls
+        .iter()
+        .map(|(caller, callee)| Edge::new(*caller, *callee))
+        .collect();
+    graph
+}
+
+fn outage() -> Graph {
+    let mut graph = graph("shop", &[("nginx", "shop"), ("shop", "pdf"), ("shop", "redis")]);
+    graph.headline = Some(Headline::new(Health::Failing, "redis has exited"));
+    let shop = &mut graph.nodes[1];
+    shop.health = Health::Affected;
+    shop.rate = Some(31.0);
+    shop.error_share = Some(0.38);
+    shop.latency = Some(Duration::from_millis(12));
+    graph.nodes[3].health = Health::Failing;
+    graph.edges[1].is_assumed = true;
+    graph.edges[2].failure = Some("refused".to_owned());
+    graph
+}
+
+fn map_of(graph: Graph) -> ServiceMap {
+    let mut map = ServiceMap::default();
+    map.set_graph(graph);
+    map
+}
+
+fn theme(glyphs: Glyphs) -> ResolvedTheme {
+    ResolvedTheme::new(&Theme::builtin("nord").unwrap(), ColorDepth::True, glyphs)
+}
+
+fn draw(map: &mut ServiceMap, columns: u16, rows: u16, theme: &ResolvedTheme) -> Vec<String> {
+    let mut frame = Frame::new(Size::new(columns, rows));
+    let area = frame.area();
+    let mut canvas = Canvas {
+        frame: &mut frame,
+        theme,
+    };
+    map.draw(&mut canvas, area, Focus::Focused);
+    (0..rows).map(|row| frame.text(row).trim_end().to_owned()).collect()
+}
+
+fn selected(map: &ServiceMap) -> &str {
+    &map.selected().unwrap().id
+}
+
+#[test]
+fn the_broken_hop_comes_first_and_is_marked_in_ascii_too() {
+    let rows = draw(&mut map_of(outage()), 40, 4, &theme(Glyphs::Ascii));
+    let expected = [
+        " x redis has exited",
+        " nginx ---->[! shop]----+-x-> x redis",
+        "             31/s  12ms +...> pdf",
+        "             38% errors",
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn a_large_area_has_cards_and_names_the_failure() {
+    let text = draw(&mut map_of(outage()), 120, 12, &theme(Glyphs::Unicode)).join("\n");
+    for part in [
+        "\u{256d}[! shop]",
+        "\u{2502} 31/s  38% errors  12ms",
+        "\u{2717} refused",
+    ] {
+        assert!(text.contains(part), "{part} is missing in\n{text}");
+    }
+}
+
+#[test]
+fn unknown_metrics_are_neither_zero_nor_healthy() {
+    let rows = draw(&mut map_of(graph("a", &[("a", "b")])), 12, 1, &theme(Glyphs::Ascii));
+    assert_eq!(rows, ["[a]-----> b"]);
+    assert_eq!(
+        [0.0, 0.001, 0.38, 0.999, 1.0].map(percent),
+        ["0%", "<1%", "38%", "99%", "100%"]
+    );
+}
+
+#[test]
+fn a_cycle_draws_each_service_once_and_each_call() {
+    let cycle = graph(
+        "a",
+        &[("a", "b"), ("b", "c"), ("c", "b"), ("b", "a"), ("a", "a"), ("x", "y")],
+    );
+    assert_eq!(
+        Vec::from_iter(cycle.drawn_nodes().iter().map(|node| node.id.as_str())),
+        ["a", "b", "c"]
+    );
+    let text = draw(&mut map_of(cycle), 80, 2, &theme(Glyphs::Ascii)).join("\n");
+    assert_eq!(text.matches('>').count(), 4, "{text}");
+    assert_eq!(text.matches("(b)").count(), 2, "{text}");
+}
+
+#[test]
+fn the_selection_follows_the_calls_and_survives_new_data() {
+    let mut map = map_of(outage());
+    for (direction, expected) in [
+        (Direction::Right, "redis"),
+        (Direction::Right, "redis"),
+        (Direction::Down, "pdf"),
+        (Direction::Left, "shop"),
+        (Direction::Left, "nginx"),
+    ] {
+        map.step(direction);
+        assert_eq!(selected(&map), expected, "{direction:?}");
+    }
+    map.set_graph(graph("shop", &[("shop", "pdf"), ("nginx", "shop")]));
+    assert_eq!(selected(&map), "nginx");
+    map.set_graph(graph("shop", &[("shop", "pdf")]));
+    assert_eq!(selected(&map), "shop");
+}
+
+#[test]
+fn many_neighbours_scroll_and_are_counted() {
+    let names = Vec::from_iter((10..40).map(|number| format!("db{number}")));
+    let calls = Vec::from_iter(names.iter().map(|name| ("shop", name.as_str())));
+    let mut map = map_of(graph("shop", &calls));
+    let theme = theme(Glyphs::Ascii);
+    assert_eq!(draw(&mut map, 60, 5, &theme)[4], " v 26 more");
+    map.select("db39");
+    let rows = draw(&mut map, 60, 5, &theme);
+    assert!(rows[3].ends_with("[db39]"), "{rows:?}");
+    assert_eq!(rows[4], " ^ 27 more");
+}
+
+#[test]
+fn the_selection_is_visible_at_every_size() {
+    let mut wide = outage();
+    wide.headline = None;
+    wide.nodes[0].name = "\u{6f22}\u{5b57}\u{1b}[2J".repeat(20);
+    let mut map = map_of(wide);
+    let theme = theme(Glyphs::Unicode);
+    for columns in [1, 2, 3, 9, 20, 41, 80] {
+        for rows in 1..8 {
+            for id in ["nginx", "shop", "pdf"] {
+                map.select(id);
+                let text = draw(&mut map, columns, rows, &theme).join("\n");
+                assert!(text.contains('[') || columns < 3, "{id} at {columns}x{rows}:\n{text}");
+            }
+        }
+    }
+}

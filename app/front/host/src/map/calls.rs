@@ -73,8 +73,18 @@ impl CallFinder<'_, '_> {
                 links.push(Link::new(NodeKey::Visitors, own, false));
             }
         }
-        for (entity, setup) in &self.input.survey.setups {
-            let callees = setup.upstreams.iter().map(|endpoint| self.callee_at(None, endpoint));
+        let configured = self
+            .input
+            .survey
+            .setups
+            .iter()
+            .map(|(entity, setup)| (entity, &setup.upstreams));
+        let remembered = self
+            .profiles
+            .iter()
+            .map(|(entity, profile)| (entity, &profile.upstreams));
+        for (entity, upstreams) in configured.chain(remembered) {
+            let callees = upstreams.iter().map(|endpoint| self.callee_at(None, endpoint));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, true)));
         }
         for (entity, measurement) in self.input.measured {

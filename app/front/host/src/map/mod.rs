@@ -246,16 +246,17 @@ impl MapView {
         }
     }
 
-    /// Describes the panes of the selected service. A replay has only the map.
-    fn update_companions(&mut self, cx: &Context) {
-        let Some(member) = self.selected().filter(|_| self.source.engine().is_some()) else {
-            return;
-        };
+    /// Returns the request for the panes of the selected service. There is none until the name has been looked up.
+    fn wanted_companions(&self, cx: &Context) -> Option<Companions> {
         // A menu or a page takes the place of the map, and needs more rows.
         let rows = if cx.has_dialog() {
             u16::MAX
         } else {
             self.map.wanted_rows()
+        };
+        let Some(member) = self.selected() else {
+            let is_error = self.map.graph().headline.as_ref()?.health.is_problem();
+            return is_error.then(|| Companions::new("", &self.name, rows));
         };
         let mut wanted = Companions::new(&self.scene.subject, &self.scene.name, rows);
         wanted.panes = member.panes.clone();
@@ -263,6 +264,14 @@ impl MapView {
             .panes
             .retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
         wanted.most_relevant = member.most_relevant;
+        Some(wanted)
+    }
+
+    /// Publishes that request if it has changed. A replay has only the map.
+    fn update_companions(&mut self, cx: &Context) {
+        let Some(wanted) = self.source.engine().and_then(|_| self.wanted_companions(cx)) else {
+            return;
+        };
         if self.companions.as_deref() != Some(&wanted) {
             self.companions = Some(Arc::new(wanted));
             (self.wake)();

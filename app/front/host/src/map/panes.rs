@@ -1,13 +1,16 @@
 //! Chooses the panes that follow a service.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use qd_diagnosis::{Detail, EntityKind};
+use qd_diagnosis::EntityKind;
 use qd_mux::PaneSpec;
 use qd_pane::{companions::Role, view::pane_spec};
 use qd_services::Service;
 
 use super::{profile::Profile, scene::Problem};
+
+/// An edit is a likely cause if the problem began within this time after it. A restart may follow an edit late.
+const MAX_EDIT_LEAD: Duration = Duration::from_secs(10 * 60);
 
 type Described<'a> = (&'a Service, &'a Profile);
 
@@ -79,17 +82,17 @@ pub(super) fn most_relevant(
 ) -> Option<Role> {
     let is_cause = |service: &Service| service.problem.as_ref().is_some_and(|step| step.depth == 0);
     let (service, profile) = own;
-    let is_own_file =
-        |detail: &Detail| matches!(detail, Detail::Changed(change) if profile.files.contains(&change.subject));
-    let mut steps = problem.into_iter().flat_map(|problem| problem.diagnosis.steps());
-    let has_changed_file = steps.any(|step| step.condition.evidence.iter().any(is_own_file));
+    let start = problem.map(|problem| problem.finding.since);
+    let has_changed_file = start
+        .zip(profile.edited_at)
+        .is_some_and(|(start, edited_at)| start.since(edited_at) < MAX_EDIT_LEAD);
     let is_store_at_fault =
         store(own, callees).is_some_and(|(store, _)| is_cause(store) && !store.processes.is_empty());
     let preferences = [
-        (Role::Files, has_changed_file),
         (Role::Store, is_store_at_fault),
+        (Role::Files, has_changed_file),
         (Role::Console, profile.guest.is_some()),
-        (Role::Logs, service.is_failing() || service.processes.is_empty()),
+        (Role::Logs, service.is_failing() || profile.is_down(service)),
         (Role::Requests, true),
         (Role::Store, profile.store_options.is_some()),
         (Role::Logs, true),

@@ -22,11 +22,16 @@ pub(super) struct Profile {
     pub(super) last_running: Timestamp,
     /// The addresses on which it last listened, or else should listen.
     pub(super) listeners: Vec<Endpoint>,
+    /// The addresses that it was last configured to call.
+    pub(super) upstreams: Vec<Endpoint>,
     pub(super) has_served: bool,
+    has_listened: bool,
     /// The options that attach a KV pane to it, if it is a store.
     pub(super) store_options: Option<BTreeMap<String, String>>,
     pub(super) guest: Option<String>,
     pub(super) files: Vec<String>,
+    /// When one of `files` was last modified.
+    pub(super) edited_at: Option<Timestamp>,
     pub(super) directory: Option<String>,
     pub(super) is_surveyed: bool,
     /// The main process for which `reference` was chosen.
@@ -53,6 +58,7 @@ impl Profile {
         }
         if !service.listeners.is_empty() {
             self.listeners = service.listeners.iter().map(bound_endpoint).collect();
+            self.has_listened = true;
         }
         self.has_served |= !service.ports().is_empty() || service.requests.is_some();
         self.guest = service.guest_name().map(str::to_owned).or(self.guest.take());
@@ -69,9 +75,18 @@ impl Profile {
         }
         if !setup.files.is_empty() {
             self.files.clone_from(&setup.files);
+            self.edited_at = setup.edited_at;
+        }
+        if !setup.upstreams.is_empty() || !service.listeners.is_empty() {
+            self.upstreams.clone_from(&setup.upstreams);
         }
         // Another directory would replace the shell.
         self.directory = self.directory.take().or_else(|| setup.directory.clone());
+    }
+
+    /// Returns whether it cannot serve: it does not run, or it runs without the listeners that it had, as in a crash loop.
+    pub(super) fn is_down(&self, service: &Service) -> bool {
+        service.listeners.is_empty() && (service.processes.is_empty() || self.has_listened)
     }
 
     /// Returns the most stable name that selects only this service. A pid is the last resort, since a restart changes it.

@@ -211,15 +211,15 @@ impl<'a> SceneBuilder<'a> {
 
     fn service_node(&self, key: &NodeKey, service: &Service, profile: &Profile) -> Node {
         let mut node = Node::new(key.id(), &profile.name);
-        let is_down = service.processes.is_empty() && service.listeners.is_empty();
-        let measured = self.input.measured.get(&service.entity);
+        let is_down = profile.is_down(service);
+        let measured = self.input.measured.get(&service.entity).filter(|_| !is_down);
         if let Some(measured) = measured {
             node.rate = Some(measured.rate);
             node.error_share = measured.error_share;
             node.latency = measured.latency;
             node.rate_history.clone_from(&measured.rate_history);
             node.error_history.clone_from(&measured.error_history);
-        } else if !self.input.is_stale {
+        } else if !self.input.is_stale && !is_down {
             let work = service.work;
             node.rate = work.rate.map(|rate| rate.value);
             node.is_rate_minimum = work.is_rate_minimum;
@@ -249,8 +249,10 @@ impl<'a> SceneBuilder<'a> {
             .is_some_and(|step| step.depth == 0 || step.condition.is_down);
         node.state = if is_cause {
             service.state()
-        } else if is_down {
+        } else if is_down && service.processes.is_empty() {
             "not running".to_owned()
+        } else if is_down {
+            "not listening".to_owned()
         } else {
             location(service)
         };

@@ -8,9 +8,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
 use qd_host_model::{Sample, details::SampleDetails};
-use qd_inspect::ProcessDir;
+use qd_inspect::{ProcessDir, files::modified};
 use qd_services::{ContainerNames, Service, ServiceFinder, select, settings::Settings};
 use rustix::fs::Access;
 
@@ -34,6 +35,8 @@ pub(super) struct Setup {
     pub(super) listeners: Vec<Endpoint>,
     pub(super) upstreams: Vec<Endpoint>,
     pub(super) files: Vec<String>,
+    /// When one of `files` was last modified. It is unknown for a container, whose paths are not the host's.
+    pub(super) edited_at: Option<Timestamp>,
     /// A directory of the service that this user may enter.
     pub(super) directory: Option<String>,
     read_at: Instant,
@@ -101,7 +104,13 @@ impl Setup {
             EntityKind::Resource => Settings::default(),
             _ => service.read_settings(sample),
         };
+        let on_host = settings
+            .files
+            .iter()
+            .filter(|_| service.entity.kind != EntityKind::Container);
+        let edits = on_host.filter_map(|file| Some(modified(&std::fs::metadata(&file.path).ok()?)));
         Self {
+            edited_at: edits.max(),
             directory: directory(service, &settings),
             files: settings.files.into_iter().map(|file| file.path).collect(),
             listeners: settings.listeners,

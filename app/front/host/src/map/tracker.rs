@@ -9,6 +9,7 @@ use qd_host_model::{HostState, Sample};
 use qd_map_view::{Headline, Health};
 use qd_services::{SelectError, Service, Services, select};
 use qd_services_view::measured::Measurement;
+use qd_why::Target;
 
 use super::{
     calls::{CallFinder, Link, NodeKey, attribute_requests},
@@ -77,7 +78,10 @@ fn find_guest(id: &str, services: &Services) -> Result<Entity, SelectError> {
 impl Tracker {
     pub(super) fn new(name: &str) -> Self {
         Self {
-            name: name.to_owned(),
+            name: match name.parse() {
+                Ok(Target::Port(port)) => format!("port {port}"),
+                _ => name.to_owned(),
+            },
             ..Self::default()
         }
     }
@@ -170,7 +174,7 @@ impl Tracker {
         let more = if names.len() > MAX_SUGGESTIONS { " and more" } else { "" };
         names.truncate(MAX_SUGGESTIONS);
         let headline = if !is_missing {
-            Headline::new(Health::Affected, error.to_string())
+            Headline::new(Health::Affected, with_names(error, services))
         } else if input.is_live && !input.survey.has_searched {
             Headline::new(Health::Unknown, format!("Looking for {}\u{2026}", self.name))
         } else if !input.is_live {
@@ -302,4 +306,20 @@ fn is_passing_client(link: &Link, centre: &Entity, services: &Services, sample: 
         .and_then(Service::main)
         .map(|main| sample.time.since(sample.start_time(main.id)));
     entity.kind == EntityKind::Program && entity != centre && age.is_some_and(|age| age < MIN_CLIENT_AGE)
+}
+
+/// Returns an error's text, with the name of the service behind each pid that it suggests.
+fn with_names(error: &SelectError, services: &Services) -> String {
+    let SelectError::Ambiguous(name, meanings) = error else {
+        return error.to_string();
+    };
+    let described = meanings.iter().map(|meaning| {
+        let pid = meaning.strip_prefix("pid:").and_then(|pid| pid.parse().ok());
+        match pid.and_then(|pid| services.by_pid(pid)) {
+            Some(service) if service.name() != name => format!("{meaning} ({})", service.name()),
+            Some(service) if let Some(port) = service.ports().first() => format!("{meaning} (port {port})"),
+            _ => meaning.clone(),
+        }
+    });
+    SelectError::Ambiguous(name.clone(), described.collect()).to_string()
 }
