@@ -401,6 +401,10 @@ def check_workload_tab(cluster: Cluster) -> None:
         checks.check("the recovery is reported", until(has_recovered), session.screen())
         for event in ("incident-began", "change", "recovery", "incident-ended"):
             checks.equal(f"{event} is recorded once", len(until(lambda e=event: records(e))), 1)
+        cluster.grant("get,list,watch", "pods,deployments", "shop")
+        options = {"service": "deploy/db", "namespace": "shop", "kubeconfig": cluster.user}
+        run(QD, "--session", session.name, "action", "new-tab", "--kind=service", *(f"--arg={k}={v}" for k, v in options.items()))
+        shows("another context has its own tab, where hidden is not healthy", r"(?s)map ▸ user ▸ shop ▸ db.*Cannot tell")
 
 
 def main() -> None:

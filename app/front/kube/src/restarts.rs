@@ -6,8 +6,8 @@ use std::{
 };
 
 use qd_bus::Outlet;
-use qd_core::{RecordBuilder, Severity};
-use qd_kit::{Context, View};
+use qd_core::{RecordBuilder, Severity, Timestamp};
+use qd_kit::{Context, View, format};
 use qd_kube::{ChangePlan, Error, ObjectRef, RecoveryOutcome, RecoveryWatch};
 use qd_kube_client::{Client, ClusterRef};
 use qd_os::text::escape_line;
@@ -26,13 +26,16 @@ pub(crate) fn notes(plan: &ChangePlan) -> Vec<String> {
 pub(crate) struct RecoveryMessage {
     outcome: RecoveryOutcome,
     text: String,
+    time: Timestamp,
 }
 
 impl RecoveryMessage {
     pub(crate) fn show<V: View>(&self, cx: &mut Context<V>) {
+        // It stays until the next key, by when it may be out of date.
+        let text = format!("{} {}", format::clock(self.time), escape_line(&self.text));
         match self.outcome {
-            RecoveryOutcome::Recovered => cx.info(escape_line(&self.text)),
-            _ => cx.error(escape_line(&self.text)),
+            RecoveryOutcome::Recovered => cx.info(text),
+            _ => cx.error(text),
         }
     }
 }
@@ -107,7 +110,8 @@ impl RestartLog {
                 let record =
                     workload_record(&outlet, severity, "recovery", &workload).field("outcome", outcome.as_str());
                 outlet.publish([record.body(text.as_str()).finish()]);
-                let _pane_closed = sender.send(RecoveryMessage { outcome, text });
+                let time = qd_kit::now().at;
+                let _pane_closed = sender.send(RecoveryMessage { outcome, text, time });
                 wake();
             };
             match Client::connect_to(&cluster.config, Some(cluster.id)).await {

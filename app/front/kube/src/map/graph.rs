@@ -51,6 +51,19 @@ fn to_node(node: &MapNode, own_namespace: &str) -> Node {
     drawn
 }
 
+fn to_edge(map: &CallMap, caller: &MapNode, callee: &MapNode) -> Edge {
+    let mut edge = Edge::new(node_id(&caller.name), node_id(&callee.name));
+    let shares_problem = caller.finding.is_some() && caller.finding == callee.finding;
+    edge.is_assumed = !is_forwarder(&caller.name) && !shares_problem;
+    let finding = callee.finding.map(|index| &map.findings[index]);
+    let is_down = |finding: &Finding| {
+        let is_empty_service = finding.rule == "no-endpoints" && finding.subject == callee.name;
+        is_empty_service || callee.pods.is_some_and(|pods| pods.ready == 0)
+    };
+    edge.failure = finding.is_some_and(is_down).then(|| "down".to_owned());
+    edge
+}
+
 fn finding_headline(finding: &Finding) -> Headline {
     let health = if finding.severity >= Severity::Error {
         Health::Failing
@@ -92,12 +105,8 @@ pub(super) fn build(map: Option<&CallMap>, error: Option<&Error>) -> Graph {
             .iter()
             .map(|node| to_node(node, &centre.name.namespace))
             .collect();
-        for (caller, callee) in &map.calls {
-            let caller = &map.nodes[*caller].name;
-            let mut edge = Edge::new(node_id(caller), node_id(&map.nodes[*callee].name));
-            edge.is_assumed = !is_forwarder(caller);
-            graph.edges.push(edge);
-        }
+        let edge = |(caller, callee): &(usize, usize)| to_edge(map, &map.nodes[*caller], &map.nodes[*callee]);
+        graph.edges = map.calls.iter().map(edge).collect();
     }
     if let Some(error) = error {
         graph.headline = Some(Headline::new(
@@ -107,6 +116,9 @@ pub(super) fn build(map: Option<&CallMap>, error: Option<&Error>) -> Graph {
         for node in &mut graph.nodes {
             node.health = Health::Unknown;
             "stale".clone_into(&mut node.state);
+        }
+        for edge in &mut graph.edges {
+            edge.failure = None;
         }
     }
     graph

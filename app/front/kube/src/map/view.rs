@@ -1,6 +1,6 @@
 //! The keys and the state of a workload's map.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use qd_kit::{
     ActionSpec, Canvas, Confirm, Cursor, Focus, Line, Tab, View, line,
@@ -35,6 +35,8 @@ use crate::{
 };
 
 const TABS: &[Tab] = &[Tab::custom("Map")];
+/// From this age, as after a time in another tab, the frame shows when the map was checked.
+const OLD_CHECK_AGE: Duration = Duration::from_secs(30);
 const NO_NODE: &str = "nothing is selected";
 
 type Context = qd_kit::Context<MapView>;
@@ -142,8 +144,9 @@ impl MapView {
 
     fn wanted_companions(&self, cx: &Context) -> Option<Companions> {
         let Home { object, cluster } = self.home.as_ref()?;
-        let mode = if self.is_read_only { " read-only" } else { "" };
-        let subject = format!("kube {} {}{mode}", cluster.id, node_id(object));
+        // The tab of another context or mode has other rights, so all options count.
+        let options = verbs::reference(object, cluster, self.is_read_only).to_options();
+        let subject = Vec::from_iter(options.into_values()).join(" ");
         // A menu, a page or a question takes the place of the map, and needs more rows. One is the status line's.
         let rows = if cx.has_dialog() {
             u16::MAX
@@ -360,18 +363,18 @@ impl View for MapView {
     }
 
     fn status(&self, _: &Context) -> String {
-        let lasted = self
-            .source
-            .map
-            .as_ref()
-            .filter(|_| self.source.error.is_none())
-            .and_then(|map| {
-                let finding = map.findings.first()?;
-                let lasted = map.time.since(finding.since);
-                let bound = if finding.began_earlier { "at least " } else { "" };
-                (!lasted.is_zero()).then(|| format!("for {bound}{}", format_age(lasted)))
-            });
-        let parts = [lasted, self.is_read_only.then(|| "read-only".to_owned())];
+        let map = self.source.map.as_ref().filter(|_| self.source.error.is_none());
+        let lasted = map.and_then(|map| {
+            let finding = map.findings.first()?;
+            let lasted = map.time.since(finding.since);
+            let bound = if finding.began_earlier { "at least " } else { "" };
+            (!lasted.is_zero()).then(|| format!("for {bound}{}", format_age(lasted)))
+        });
+        let age = map
+            .map(|map| qd_kit::now().at.since(map.time))
+            .filter(|age| *age >= OLD_CHECK_AGE);
+        let checked = age.map(|age| format!("checked {} ago", format_age(age)));
+        let parts = [lasted, checked, self.is_read_only.then(|| "read-only".to_owned())];
         Vec::from_iter(parts.into_iter().flatten()).join(" \u{b7} ")
     }
 

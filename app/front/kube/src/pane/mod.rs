@@ -510,7 +510,11 @@ impl View for KubeView {
     fn status(&self, cx: &Context) -> String {
         let (list, total) = (&self.list, self.list.table.as_ref().map_or(0, |table| table.rows.len()));
         let is_filtered = cx.tab() == OBJECTS && !list.filter_text.is_empty();
+        // A pane that is folded in a stack shows only its title and this.
+        let table = list.table.as_ref().filter(|_| cx.is_compact());
+        let failing = table.map_or(0, |table| table.count(RowHealth::Failing));
         let parts = [
+            (failing > 0).then(|| format!("{failing} of {total} failing")),
             is_filtered.then(|| format::filter_status(&list.filter_text, list.shown().len() as u64, total as u64)),
             (!list.marked.is_empty()).then(|| format!("{} marked", list.marked.len())),
             self.is_read_only.then(|| "read-only".to_owned()),

@@ -55,7 +55,12 @@ pub(super) fn list(
         let mut incident = Incident::default();
         (incident.id, incident.keys) = (id.to_owned(), keys.collect());
         incident.is_outage = diagnosis.is_some_and(Diagnosis::is_outage);
-        incident.service = diagnosis.and_then(harmed_workload).map(|workload| {
+        // A Service without endpoints harms no workload, but has a map too.
+        let service = || {
+            Some(finding.subject.clone())
+                .filter(|subject| subject.kind == "service" && finding.object.as_ref() == Some(subject))
+        };
+        incident.service = diagnosis.and_then(harmed_workload).or_else(service).map(|workload| {
             let reference = verbs::reference(&workload, cluster, is_read_only);
             HarmedService::new(workload.name, reference)
         });

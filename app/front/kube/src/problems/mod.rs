@@ -160,7 +160,8 @@ impl ClusterPane {
         let label = format!(" {} {} ", self.tab_number(), ProblemsView::NAME);
         let start: usize = self.resources.view.tabs().iter().map(|tab| tab.name().len() + 4).sum();
         self.tab_area = Rect::default();
-        if area.h >= MIN_TAB_BAR_HEIGHT && start + label.len() <= usize::from(area.w) {
+        let has_tab_bar = area.h >= MIN_TAB_BAR_HEIGHT && !self.resources.cx.is_compact();
+        if has_tab_bar && start + label.len() <= usize::from(area.w) {
             self.tab_area = Rect::new(start as u16, 0, label.len() as u16, 1);
             canvas.text(
                 Rect::new(area.x + self.tab_area.x, area.y, self.tab_area.w, 1),

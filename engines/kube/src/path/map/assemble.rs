@@ -106,6 +106,15 @@ impl Sources<'_> {
             .collect()
     }
 
+    /// Returns the workload that has the name of a Service whose selector matches nothing. It is probably meant.
+    fn namesake(&self, service: &ObjectName) -> Option<&ObjectName> {
+        let has_selector = self.graph.service(service)?["spec"]["selector"].is_object();
+        let mut workloads = self.workloads.keys();
+        let namesake =
+            workloads.find(|workload| workload.namespace == service.namespace && workload.name == service.name);
+        namesake.filter(|_| has_selector && self.backends(service).is_empty())
+    }
+
     /// Returns the objects that make the calls of a node of the graph. There is at least one.
     fn members(&self, node: &Node) -> BTreeSet<ObjectName> {
         let mut members = match &*node.name.kind {
@@ -128,7 +137,8 @@ impl Sources<'_> {
         let backends = Vec::from_iter(self.backends(service).iter().map(|name| map.add_node(name)));
         if backends.is_empty() || self.is_at_fault(service) {
             let own = map.add_node(service);
-            for backend in backends {
+            let namesake = self.namesake(service).map(|name| map.add_node(name));
+            for backend in backends.into_iter().chain(namesake) {
                 map.add_call(own, backend);
             }
             return vec![own];
@@ -149,18 +159,17 @@ impl Sources<'_> {
         let services = own_namespace
             .into_iter()
             .flat_map(|namespace| namespace.services.keys());
-        let backends = Vec::from_iter(services.map(|service| (service, self.backends(service))));
+        let backends = Vec::from_iter(services.map(|service| {
+            let mut workloads = self.backends(service);
+            workloads.extend(self.namesake(service).cloned());
+            (service, workloads)
+        }));
         let fronts = entry
             .fronts
             .iter()
             .chain([&entry.name])
             .filter(|name| name.kind == "service");
         let mut queue = VecDeque::from_iter(fronts.cloned());
-        // A Service whose selector has gone wrong is still the front of its namesake.
-        for front in queue.iter().filter(|front| self.backends(front).is_empty()) {
-            let index = map.add_node(front);
-            map.add_call(index, 0);
-        }
         let mut visited = BTreeSet::new();
         while let Some(service) = queue.pop_front() {
             if !visited.insert(service.clone()) {
