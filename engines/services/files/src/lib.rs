@@ -16,7 +16,7 @@ mod tracker;
 
 pub use diff::{Diff, DiffLine, Hunk, LineKind};
 pub use history::{EarlierVersion, FileHistory, Lookup, Origin, time_text};
-pub use paths::configuration_paths;
+pub use paths::{MountedFile, configuration_paths, mounted_configuration};
 pub use read::{FileContent, MAX_FILE_BYTES, ReadError, Version};
 pub use redacted::redacted_lines;
 pub use replace::{ReplaceError, Replacement};

@@ -1,6 +1,6 @@
 //! The configuration files of a service, by their paths on this machine.
 
-use std::{collections::HashSet, path::Path};
+use std::{collections::HashSet, fs, path::Path};
 
 use qd_diagnosis::EntityKind;
 use qd_host_model::{Container, Sample};
@@ -8,6 +8,55 @@ use qd_inspect::{ProcessDir, files::join};
 use qd_services::{Service, settings::is_config};
 
 use crate::read::check_local;
+
+/// The files that are listed from one mounted directory.
+const MAX_MOUNTED_FILES: usize = 32;
+const MAX_SEARCHED_ENTRIES: usize = 2000;
+
+/// A file of this machine that is mounted in a container.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct MountedFile {
+    /// The path on this machine.
+    pub path: String,
+    /// The path in the container.
+    pub inner_path: String,
+}
+
+/// Returns the configuration among a container's bind mounts: single files, and those at the top of a directory.
+///
+/// A path may be that of a directory, or of a file that does not exist.
+#[must_use]
+pub fn mounted_configuration(container: &Container) -> Vec<MountedFile> {
+    let mut files = Vec::new();
+    for volume in container.volumes.iter().filter(|volume| volume.is_bind) {
+        let (source, destination) = (&volume.source, &volume.destination);
+        // A monitoring agent mounts all of /etc, which is not its own configuration.
+        if source == "/etc" || check_local(source).is_err() {
+            continue;
+        }
+        if is_config(source) || destination.starts_with("/etc/") && !source.starts_with("/etc/") {
+            files.push(MountedFile {
+                path: source.clone(),
+                inner_path: destination.clone(),
+            });
+        }
+        // A directory of data may have millions of entries.
+        let entries = fs::read_dir(source).into_iter().flatten().take(MAX_SEARCHED_ENTRIES);
+        // A container that can write the directory could make a link to any file of the host.
+        let regular = entries
+            .flatten()
+            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+        let mut names = Vec::from_iter(regular.filter_map(|entry| entry.file_name().into_string().ok()));
+        names.sort();
+        let listed = names.iter().filter(|name| is_config(name)).take(MAX_MOUNTED_FILES);
+        files.extend(listed.map(|name| MountedFile {
+            path: join(source, name),
+            inner_path: join(destination, name),
+        }));
+    }
+    files
+}
 
 /// Returns a service's unit files and configuration, and the files of its Compose project.
 ///
@@ -42,7 +91,7 @@ fn container_paths(container: &Container, inside: impl Iterator<Item = String>) 
     let project = project.filter_map(|path| Some(join(directory?, path)));
 
     let binds = || container.volumes.iter().filter(|volume| volume.is_bind);
-    let mounted = binds().map(|bind| bind.source.clone()).filter(|path| is_config(path));
+    let mounted = mounted_configuration(container).into_iter().map(|file| file.path);
     let source_of = |path: String| {
         let containing = binds().filter(|bind| Path::new(&path).starts_with(&bind.destination));
         let bind = containing.max_by_key(|bind| bind.destination.len())?;
@@ -65,8 +114,6 @@ fn container_paths(container: &Container, inside: impl Iterator<Item = String>) 
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use qd_host_model::{Volume, with_fields};
 
     use super::*;
@@ -75,8 +122,8 @@ mod tests {
     fn a_container_has_its_projects_files_and_those_of_its_bind_mounts() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_str().unwrap();
-        fs::create_dir(dir.path().join("conf")).unwrap();
-        for name in ["compose.yaml", ".env", "conf/site.conf", "outside.conf"] {
+        fs::create_dir_all(dir.path().join("conf/sites")).unwrap();
+        for name in ["compose.yaml", ".env", "conf/app.ini", "conf/sites/a", "outside.conf"] {
             fs::write(dir.path().join(name), "a").unwrap();
         }
         let bind = with_fields!(Volume {
@@ -89,8 +136,8 @@ mod tests {
             compose_files: vec![format!("{root}/compose.yaml")],
             volumes: vec![bind],
         });
-        let inside = ["/etc/app/site.conf", "/etc/app/../outside.conf", "/etc/hosts"].map(str::to_owned);
-        let expected = ["compose.yaml", ".env", "conf/site.conf"].map(|name| format!("{root}/{name}"));
+        let inside = ["/etc/app/sites/a", "/etc/app/../outside.conf", "/etc/hosts"].map(str::to_owned);
+        let expected = ["compose.yaml", ".env", "conf/app.ini", "conf/sites/a"].map(|name| format!("{root}/{name}"));
         assert_eq!(container_paths(&container, inside.into_iter()), expected);
     }
 }

@@ -20,6 +20,10 @@ const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(900);
 /// A changed file is read once it has rested for this long, since an editor empties it before it writes.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// A file that changes this often without a pause is state that a program writes. It is then read only after each pause,
+/// so that its records do not flood the recording.
+const MAX_BURST: u32 = 20;
+const BURST_PAUSE: Duration = Duration::from_secs(60);
 /// For how long the files of a service that has disappeared are still tracked.
 const SERVICE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
@@ -54,6 +58,22 @@ struct TrackedFile {
     last_stamp: Option<Stamp>,
     /// The digest of the content that was last stored.
     digest: Option<String>,
+    read_at: Option<Instant>,
+    /// The number of changes since it last rested.
+    burst: u32,
+}
+
+impl TrackedFile {
+    fn is_throttled(&self) -> bool {
+        self.burst >= MAX_BURST && self.read_at.is_some_and(|at| at.elapsed() < BURST_PAUSE)
+    }
+
+    fn count_change(&mut self) {
+        // A throttled file is read again after one pause, which must not count as rest.
+        let has_rested = self.read_at.is_none_or(|at| at.elapsed() > 2 * BURST_PAUSE);
+        self.burst = if has_rested { 1 } else { self.burst.saturating_add(1) };
+        self.read_at = Some(Instant::now());
+    }
 }
 
 /// The files of the services that have been seen, also of those that have died since.
@@ -143,7 +163,8 @@ impl Tracker {
     ///
     /// Without a store, as while the recorder is off, no file is opened and only the revision changes.
     pub fn poll(&mut self, store: Option<&VersionStore>, redactor: &Redactor) -> Vec<Edit> {
-        let has_changed = |(path, file): &(&String, &TrackedFile)| Stamp::read(path).ok() != file.stamp;
+        let has_changed =
+            |(path, file): &(&String, &TrackedFile)| !file.is_throttled() && Stamp::read(path).ok() != file.stamp;
         let changed = self.files.iter().filter(has_changed);
         let changed = Vec::from_iter(changed.map(|(path, _)| (path.clone(), Stamp::read(path).ok())));
         let mut edits = Vec::new();
@@ -181,6 +202,7 @@ impl Tracker {
         }
         let file = self.files.get_mut(path)?;
         let previous = file.last_stamp;
+        file.count_change();
         file.stamp = stamp;
         file.last_stamp = stamp.or(previous);
         self.revision += 1;

@@ -5,8 +5,9 @@ use std::{cmp::Reverse, collections::HashSet, fs, io, path::Path, time::Duration
 use qd_core::{HumanDuration, Timestamp};
 use qd_diagnosis::{Endpoint, Step};
 use qd_host_model::Container;
-use qd_inspect::files::{join, modified};
-use qd_services::settings::{Launch, is_config};
+use qd_inspect::files::modified;
+use qd_service_files::{MountedFile, mounted_configuration};
+use qd_services::settings::Launch;
 
 use super::{
     command::is_trusted_launch,
@@ -18,7 +19,6 @@ use super::{
 /// An edit often has no effect until the next restart, which may be a day later.
 const RECENT_CHANGE: Duration = Duration::from_secs(24 * 3600);
 const MAX_FILE_BYTES: u64 = 1 << 20;
-const MAX_MOUNTED_FILES: usize = 32;
 /// A shorter word of a finding, such as `port` or `user`, is a setting only by chance.
 const MIN_SETTING_CHARS: usize = 8;
 
@@ -92,26 +92,12 @@ fn may_exist(path: &str) -> bool {
     }
 }
 
-/// Returns the configuration among a container's bind mounts: single files, and those at the top of a directory.
 fn mounted_files(container: &Container) -> Vec<KnownFile> {
-    let mut files = Vec::new();
-    for volume in container.volumes.iter().filter(|volume| volume.is_bind) {
-        let names = fs::read_dir(&volume.source).into_iter().flatten().flatten();
-        // A container that can write the directory could make a link to any file of the host.
-        let names = names.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
-        let mut names = Vec::from_iter(names.filter_map(|entry| entry.file_name().into_string().ok()));
-        names.sort();
-        let listed = names.iter().filter(|name| is_config(name)).take(MAX_MOUNTED_FILES);
-        let listed = listed.map(|name| (join(&volume.source, name), join(&volume.destination, name)));
-        let is_setting =
-            is_config(&volume.source) || volume.destination.starts_with("/etc/") && !volume.source.starts_with("/etc/");
-        let own = is_setting.then(|| (volume.source.clone(), volume.destination.clone()));
-        files.extend(own.into_iter().chain(listed).map(|(path, inner_path)| KnownFile {
-            inner_path: Some(inner_path),
-            ..KnownFile::new(path, FileRole::Configuration)
-        }));
-    }
-    files
+    let known = |file: MountedFile| KnownFile {
+        inner_path: Some(file.inner_path),
+        ..KnownFile::new(file.path, FileRole::Configuration)
+    };
+    mounted_configuration(container).into_iter().map(known).collect()
 }
 
 /// The evidence that a file needs the edit, the weakest first.
