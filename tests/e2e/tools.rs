@@ -149,26 +149,82 @@ fn q_returns_to_the_shell_inside_and_keeps_a_proxy() {
     }
 }
 
+/// Moves the focus by the arrows in the demo's guide, until that has another kind of advice.
+fn follow_arrows(term: &Term) {
+    const ARROWS: [(char, &str); 4] = [('←', "h"), ('↓', "j"), ('↑', "k"), ('→', "l")];
+    let guide = |text: &str| text.lines().rev().nth(1).unwrap_or_default().to_owned();
+    term.wait_text("leads to");
+    for _ in 0..8 {
+        let shown = guide(&term.text());
+        let Some((_, key)) = ARROWS.iter().find(|(arrow, _)| shown.contains(*arrow)) else {
+            return;
+        };
+        term.leader(key);
+        term.wait("the next step", |screen| {
+            let next = guide(&screen.contents());
+            next != shown && next.trim_end().ends_with('.')
+        });
+    }
+    panic!("the arrows lead nowhere:\n{}", term.text());
+}
+
 #[test]
-fn the_demos_incident_is_found_and_solved() {
+fn the_demo_leads_from_failing_checkouts_to_the_recovery_and_its_write_up() {
     let house = house();
-    let mut term = house.term(&["demo"], 200, 50);
-    term.wait_text("Task: customers get 502");
-    // Leaves out what other tests cause.
-    term.shell("qd action filter --pane-id 2 \"${PWD##*/}\"");
-    term.wait_text("shop.json: expected");
-    for (tab, text) in [("4", "by_status"), ("3", " gateway "), ("1", "Task:")] {
-        term.leader(tab);
+    let mut term = house.term(&["demo"], 160, 50);
+    for text in [
+        "quorum; shop answers 500",
+        "POST /checkout",
+        "cannot save cart",
+        "1/3 up",
+        "files ▸ shop",
+    ] {
         term.wait_text(text);
     }
-    term.shell("for n in $(seq 2 9) 1; do qd action go-to-tab $n; done; qd action list-panes --json >$HOME/../panes");
-    let panes: Vec<serde_json::Value> = serde_json::from_slice(&fs::read(house.path().join("panes")).unwrap()).unwrap();
-    assert!(
-        panes.len() >= 16 && panes.iter().all(|pane| pane["exited"] == false),
-        "{panes:?}"
-    );
+    follow_arrows(&term);
+    term.wait_text("restarts the store");
+    term.send(";r");
+    term.wait_text("svc -tu");
+    term.send("y");
+    term.wait_text("recovered: 0 of");
+    term.wait_text("✓ shop serves its requests");
+    term.leader("R");
+    term.wait_text("**Cause:** `qd-kv");
+    term.send("\x1b");
+    term.wait_gone("**Cause:**");
+    term.leader("1");
+    term.wait_text("describes the demo");
+    term.line("exit");
+    assert_eq!(term.wait_end(), 0);
+
+    let saved = files(house.path().join("home"));
+    let page = saved.iter().find(|file| file.extension() == Some("md".as_ref()));
+    let page = fs::read_to_string(page.unwrap()).unwrap();
+    let cause = page.lines().find(|line| line.contains("**Cause:**")).unwrap();
+    assert!(cause.contains("quorum") && page.contains("restarted qd-kv"), "{page}");
+    for file in saved {
+        fs::remove_file(file).unwrap();
+    }
+    assert_nothing_is_left(&house);
+}
+
+#[test]
+fn the_demos_broken_configuration_is_found_and_repaired() {
+    let house = house();
+    let mut term = house.term(&["demo", "config"], 200, 50);
+    term.wait_text("(crash loop)");
+    term.wait_text("shop.json: expected");
+    term.leader("1");
+    term.wait_text("describes the demo");
     term.shell("cp shop.json.bak shop.json");
     term.wait_text("Solved!");
+    term.leader("p");
+    term.send("demo pipeline");
+    term.wait_text("Demo: pipeline");
+    term.send("\r");
+    term.wait_text("by_status");
+    term.leader("1");
+    term.wait_text("describes the demo");
     term.line("exit");
     assert_eq!(term.wait_end(), 0);
     assert_nothing_is_left(&house);
@@ -178,7 +234,7 @@ fn the_demos_incident_is_found_and_solved() {
 fn a_killed_demo_leaves_nothing() {
     let house = house();
     let term = house.term(&["demo"], 80, 24);
-    term.wait_text("Task: customers get 502");
+    term.wait_text("Checkouts fail");
     term.signal(Signal::KILL);
     assert_nothing_is_left(&house);
 }

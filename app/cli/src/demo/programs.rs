@@ -9,6 +9,7 @@ use std::{
     os::unix::{fs::symlink, process::parent_id},
     path::{Path, PathBuf},
     process::{Child, Command, ExitCode, Stdio},
+    time::{Duration, SystemTime},
 };
 
 use qd_command::Failure;
@@ -32,6 +33,8 @@ const PROXY: &str = "qd-proxy";
 const STORE: &str = "qd-kv";
 const GUEST: &str = "qd-vm";
 const PROGRAMS: [&str; 5] = [SUPERVISOR, SHOP, PROXY, STORE, GUEST];
+/// As on a server, the scripts are older than the configuration. Panes list the latest change first.
+const SCRIPT_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// `EX_CONFIG` of sysexits.h.
 const EXIT_FAILURE: u8 = 78;
 
@@ -60,7 +63,9 @@ fn start_service(dir: &Path, name: &str, command: &str, logs: [&str; 2]) -> io::
     let service_dir = dir.join("service").join(name);
     fs::create_dir_all(&service_dir)?;
     let script = format!("#!/bin/sh\ncd {}\n{command}\n", shell_quote(&dir.to_string_lossy()));
-    fs::write(service_dir.join("run"), script)?;
+    let mut file = File::create(service_dir.join("run"))?;
+    file.write_all(script.as_bytes())?;
+    file.set_modified(SystemTime::now() - SCRIPT_AGE)?;
     let open = |log: &str| {
         File::options()
             .create(true)

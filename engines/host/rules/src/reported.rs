@@ -90,12 +90,19 @@ pub(crate) fn store_fault(context: &Context<'_>, endpoint: &Endpoint, time: Time
         is_logged || store_endpoint(condition) == Some(endpoint)
     };
     let facts = context.reported.facts().chain(context.tracker.facts());
-    let faults = facts.filter_map(|fact| {
-        let Detail::Condition(condition) = &fact.detail else {
-            return None;
-        };
-        let is_in_time = fact.until.is_none_or(|until| time <= until.after(CLIENT_TIMEOUT));
-        (condition.is_down && is_in_time && is_about_store(condition)).then_some((fact.until, condition))
+    let stated = facts.filter_map(|fact| match &fact.detail {
+        Detail::Condition(condition) => Some((fact.until, condition)),
+        _ => None,
+    });
+    // The facts are those of the previous sample.
+    let current = context
+        .evidence
+        .conditions
+        .iter()
+        .map(|(_, condition)| (None, condition));
+    let faults = current.chain(stated).filter(|(until, condition)| {
+        let is_in_time = until.is_none_or(|until: Timestamp| time <= until.after(CLIENT_TIMEOUT));
+        condition.is_down && is_in_time && is_about_store(condition)
     });
     let (_, fault) = faults.min_by_key(|(until, _)| until.is_some())?;
     Some(Link::new(&fault.rule, &fault.key, Basis::Observed))

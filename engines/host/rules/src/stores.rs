@@ -18,7 +18,10 @@ use qd_host_model::{
 
 use crate::{
     observation::{Context, Observation, label},
-    outage::{LONG_QUOTE, quote, table::NO_LISTENER},
+    outage::{
+        LONG_QUOTE, quote,
+        table::{NO_LISTENER, UNRESPONSIVE_SERVER},
+    },
     table::{DEFAULTS, Rule},
 };
 
@@ -276,6 +279,16 @@ pub(crate) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
             .filter(|it| rule.stops_service && it.is(&NO_LISTENER) && peers.contains(&it.condition.key))
         {
             closed.condition.causes.push(Link::new(name, key, Basis::Coincident));
+        }
+        // The clients of a store without a leader time out.
+        let is_own_silence = |other: &&mut Observation| {
+            other.is(&UNRESPONSIVE_SERVER) && other.culprit_pid().is_some_and(|pid| own.involves(pid))
+        };
+        for silence in found.iter_mut().filter(is_own_silence).filter(|_| own.is(&NO_QUORUM)) {
+            silence
+                .condition
+                .causes
+                .push(Link::new(name, key, Basis::SharedProcess));
         }
         // As an effect it leaves the list at once. Left out, it would be listed as ended.
         own.condition

@@ -89,7 +89,8 @@ impl CauseTally {
         if self.candidates.len() >= MAX_CANDIDATES && !self.candidates.contains_key(&key) {
             return;
         }
-        let explained = chain(diagnosis).filter(|effect| !is_later_stop(cause, effect));
+        // A cause that has ceased may have given way to the one that is listed as its effect.
+        let explained = chain(diagnosis).filter(|effect| cause.until.is_none() && !is_later_stop(cause, effect));
         let others = explained.map(condition_id).filter(|effect| *effect != key.cause);
         self.effects.entry(key.cause.clone()).or_default().extend(others);
         let candidate = self.candidates.entry(key).or_insert_with(|| Candidate {

@@ -43,6 +43,8 @@ pub(super) struct Member {
     pub(super) service: Option<SelectedService>,
     /// The worst problem in which it has a part.
     pub(super) finding: Option<Arc<Finding>>,
+    /// Whether that problem's cause has ceased, and its finding only waits for the recovery to last.
+    pub(super) is_recovering: bool,
     /// Labels with their values, for its details.
     pub(super) fields: Vec<(&'static str, String)>,
     pub(super) panes: BTreeMap<Role, PaneSpec>,
@@ -300,6 +302,7 @@ impl<'a> SceneBuilder<'a> {
         Member {
             service: Some(selection(service, profile, problem)),
             finding: problem.map(|problem| Arc::clone(problem.finding)),
+            is_recovering: problem.is_some_and(|problem| problem.diagnosis.cause.until.is_some()),
             fields: super::details::fields(service, profile, self.input),
             most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
             panes,

@@ -16,8 +16,12 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
     let own = finding_of(centre);
     let nearby = scene.graph.nodes.iter().find_map(finding_of);
     let name = &centre.name;
+    let is_recovering = scene.members.get(&centre.id).is_some_and(|member| member.is_recovering);
     let headline = match (own, nearby) {
         _ if input.is_stale => Headline::new(Health::Affected, "Sampling has stalled, so this map is out of date"),
+        (Some(finding), _) if is_recovering => {
+            Headline::new(Health::Affected, format!("No longer seen: {}", finding.summary))
+        }
         (Some(finding), _) => Headline::new(Health::Failing, &finding.summary),
         (None, Some(finding)) if centre.health.is_problem() => {
             Headline::new(Health::Failing, format!("Near {name}: {}", finding.summary))

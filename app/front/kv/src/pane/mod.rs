@@ -277,7 +277,12 @@ impl View for KvView {
     fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
         let (service, status) = (self.service.as_ref()?, self.cluster.picture());
         // The other members of a cluster may be other services, or on other machines.
-        let is_ambiguous = matches!(cx.selected(), Some(Item::Node(_))) && status.nodes.len() > 1;
+        let first = status.nodes.first().map(|node| &node.address);
+        let has_one_address = status
+            .nodes
+            .iter()
+            .all(|node| !node.address.is_empty() && Some(&node.address) == first);
+        let is_ambiguous = matches!(cx.selected(), Some(Item::Node(_))) && status.nodes.len() > 1 && !has_one_address;
         let reason = is_ambiguous.then_some("this row may be another member; select the service on its map");
         Some(service.selection().read_only(reason))
     }
