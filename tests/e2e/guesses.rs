@@ -103,7 +103,7 @@ fn a_near_miss_names_the_whole_command() {
         ("action new-window", "`qd action new-tab`"),
         ("redis-cli -p 7 -h db.invalid del k", "--redis=db.invalid:7"),
         ("etcdctl --endpoints db.invalid:7 del k", "`qd kv delete k "),
-        ("restart nginx", "`systemctl restart NAME`"),
+        ("restart nginx", "`qd manage restart NAME`"),
         ("docker rm -H unix:///absent web", "`qd container rm -H "),
     ] {
         let error = house.fails(&words(line), 2);

@@ -73,7 +73,31 @@ fn affected_entity(step: &Step, groups: &BTreeMap<Entity, Service>) -> Option<En
         owners.any(|id| Some(id.pid) == pid)
     };
     let server = groups.values().find(serves).map(|service| &service.entity);
-    server.or(is_service.then_some(&step.entity)).cloned()
+    // A program that is down is not the one that runs under its name.
+    let owner = if step.condition.is_down {
+        &step.entity
+    } else {
+        log_owner(&step.entity, groups.values())
+    };
+    server.or(is_service.then_some(owner)).cloned()
+}
+
+/// Returns the only running service with the name of a log whose writer is hidden, or else the entity itself.
+///
+/// Without root, the facts from /var/log/nginx are about a program `nginx` that has no process.
+fn log_owner<'a>(entity: &'a Entity, services: impl IntoIterator<Item = &'a Service>) -> &'a Entity {
+    if entity.kind != EntityKind::Program || !entity.instance.is_empty() {
+        return entity;
+    }
+    let is_namesake = |service: &&Service| {
+        let is_on_host = service.entity.kind != EntityKind::Container;
+        is_on_host && !service.processes.is_empty() && service.name() == entity.name
+    };
+    let mut namesakes = services.into_iter().filter(is_namesake);
+    match (namesakes.next(), namesakes.next()) {
+        (Some(only), None) => &only.entity,
+        _ => entity,
+    }
 }
 
 /// Returns whether a service repeats an error that is not its clients' fault.
@@ -94,7 +118,8 @@ pub(crate) fn add_requests(finder: &ServiceFinder<'_>, groups: &mut BTreeMap<Ent
     for (entity, logs) in served {
         // Errors alone give no rate.
         let total = Requests::total(logs).filter(|total| total.succeeded > 0 || total.failed > 0);
-        let Some((service, requests)) = groups.get_mut(entity).zip(total) else {
+        let owner = log_owner(entity, groups.values()).clone();
+        let Some((service, requests)) = groups.get_mut(&owner).zip(total) else {
             continue;
         };
         // A program may log its successes in one file and its tracebacks in another.
@@ -181,7 +206,7 @@ fn stated_link(finder: &ServiceFinder<'_>, services: &Services, fact: &Fact) -> 
     // The age of a setting is unknown.
     upstream.is_assumed = fact.since == Timestamp::default();
     Some(Link {
-        caller: entity_peer(services, &fact.entity),
+        caller: entity_peer(services, log_owner(&fact.entity, services.iter())),
         upstream,
     })
 }

@@ -131,13 +131,16 @@ pub(crate) const EXACT: &[Shortcut] = &[
 /// The advice for a signal to a process.
 pub(crate) const KILL_ADVICE: &str =
     "`qd kill` stops the sessions that `qd ls` lists. To signal a process, select it in `qd top` and press D";
+const MANAGE_ADVICE: &str = "use `qd manage {} NAME` for a unit, container or other service";
 const SERVICE_ADVICE: &str = "name the kind of thing: `qd container {} NAME`, `qd vm {} NAME`, or `systemctl {} NAME` \
     for a unit. `qd status NAME` shows its state, and `qd ls` the sessions";
 
 /// Guesses that have several meanings or no command. `{}` is the phrase's last word.
 pub(super) const ADVICE: &[Shortcut] = &[
-    ("restart|start|stop", SERVICE_ADVICE),
-    ("systemctl|service restart|start|stop", SERVICE_ADVICE),
+    ("restart|reload", MANAGE_ADVICE),
+    ("systemctl|service restart|reload", MANAGE_ADVICE),
+    ("start|stop", SERVICE_ADVICE),
+    ("systemctl|service start|stop", SERVICE_ADVICE),
     ("pkill|killall", KILL_ADVICE),
     (
         "rm|delete|remove",

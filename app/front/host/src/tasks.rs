@@ -118,6 +118,7 @@ fn find(sample: &Sample) -> Vec<Task> {
         .filter(|service| service.entity.kind != EntityKind::Resource);
     // Units and services have a map, and other programs have none.
     let mut mapped = names.clone();
+    let mut changes = Vec::new();
     for service in named.take(MAX_SUBJECTS) {
         // `qd manage` refuses a name that several programs have.
         if mapped.insert(service.name()) && service.entity.kind != EntityKind::Unit {
@@ -125,7 +126,7 @@ fn find(sample: &Sample) -> Vec<Task> {
                 EntityKind::Container => crate::manage::exact_name(service),
                 _ => service.name().to_owned(),
             };
-            tasks.extend(manage_tasks(service.name(), &reference).map(|task| task.with_subject(service.name())));
+            changes.extend(manage_tasks(service.name(), &reference).map(|task| task.with_subject(service.name())));
         }
         if !programs.contains(service.name()) && names.insert(service.name()) {
             tasks.push(status_task(service));
@@ -162,6 +163,8 @@ fn find(sample: &Sample) -> Vec<Task> {
     }
     tasks.extend(mapped.into_iter().map(map_task));
     tasks.extend(port_tasks(&services));
+    // Among equal matches the earlier entry wins, and a name alone should not lead to a change.
+    tasks.extend(changes);
     tasks
 }
 

@@ -37,12 +37,12 @@ impl Tone {
         match self {
             Self::Plain => ("0", ""),
             Self::Heading => ("1", ""),
-            Self::Command => ("1;36", "  $ "),
-            Self::Success => ("1;32", "\u{2713} "),
-            Self::Added => ("32", ""),
-            Self::Removed => ("31", ""),
-            Self::Warning => ("33", "! "),
-            Self::Error => ("1;31", "\u{2717} "),
+            Self::Command => ("1;96", "  $ "),
+            Self::Success => ("1;92", "\u{2713} "),
+            Self::Added => ("92", ""),
+            Self::Removed => ("91", ""),
+            Self::Warning => ("93", "! "),
+            Self::Error => ("1;91", "\u{2717} "),
         }
     }
 }

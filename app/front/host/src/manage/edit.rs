@@ -9,6 +9,7 @@ use std::{
 };
 
 use qd_command::{Failure, ResultExt};
+use qd_service_files::{Diff, FileHistory, Lookup};
 use rustix::fs::{Access, access};
 
 use super::{
@@ -19,6 +20,7 @@ use super::{
     known_files::{Candidate, Mention},
     resolve::{Machine, ManagedService},
 };
+use crate::files::versions::Versions;
 
 /// Each file of a page has a digit.
 const PAGE_SIZE: usize = 9;
@@ -82,6 +84,15 @@ fn run_editor(path: &str, line: Option<u64>) -> Result<(CommandLine, i32), Failu
         .status();
     let status = status.map_err(|error| command.spawn_failure(&error))?;
     Ok((command, status.code().unwrap_or(1)))
+}
+
+/// Returns the first line of a file's last change, if an earlier version is known.
+fn changed_line(dialog: &Dialog<'_>, path: &str) -> Option<u64> {
+    let versions = Versions::open(dialog.cli).ok()?;
+    let history = FileHistory::read(path, versions.list(path), Lookup::default());
+    let (earlier, current) = (&history.earlier.first()?.version, history.version.as_ref().ok()?);
+    let line = Diff::new(&earlier.bytes, &current.bytes, &versions.redactor).first_line?;
+    Some(line as u64)
 }
 
 /// An edit that has changed a file, or may have.
@@ -165,7 +176,7 @@ fn edit_and_apply(
     path: &str,
     line: Option<u64>,
 ) -> Result<Next, Failure> {
-    let Some(edit) = Edit::run(path, line)? else {
+    let Some(edit) = Edit::run(path, line.or_else(|| changed_line(dialog, path)))? else {
         return Ok(Next::Exit);
     };
     edit.record(Some(service.name()));
@@ -216,7 +227,7 @@ pub(super) fn services_of_file(path: &str) -> Vec<ManagedService> {
 
 /// Edits a file whose service is not known yet. The editor opens at once, and the search follows.
 fn edit_file(dialog: &Dialog<'_>, path: &str) -> Result<Next, Failure> {
-    let Some(edit) = Edit::run(path, None)? else {
+    let Some(edit) = Edit::run(path, changed_line(dialog, path))? else {
         return Ok(Next::Exit);
     };
     let services = services_of_file(path);

@@ -196,7 +196,10 @@ impl ManagedService {
             Manager::Container(container) => {
                 let definitions = definition_files(container).into_iter();
                 let definitions = definitions.map(|path| KnownFile::new(path, FileRole::Definition));
-                definitions.chain(mounted_files(container)).collect()
+                // These include the files deep in a mounted directory that a running server reads.
+                let read = qd_service_files::configuration_paths(&self.service, &self.machine.sample).into_iter();
+                let read = read.map(|path| KnownFile::new(path, FileRole::Configuration));
+                definitions.chain(mounted_files(container)).chain(read).collect()
             }
             Manager::Guest(_) => Vec::new(),
             // Its paths are those of its own file system.

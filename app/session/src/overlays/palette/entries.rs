@@ -169,7 +169,12 @@ pub(super) fn task(task: Task, fronts: Fronts) -> Option<Entry> {
             let service = qd_kit::service::ServiceRef::Local(name.clone());
             let (program, name) = (qd_pane::executable(), escape_line(&name));
             let action = qd_kit::verbs::manage_action(program, subcommand, &name, Some(&service), &[]);
-            (Choice::Action(action), Strictness::WholePhrase)
+            let strictness = if matches!(subcommand, "edit" | "test") {
+                Strictness::AllWords
+            } else {
+                Strictness::WholePhrase
+            };
+            (Choice::Action(action), strictness)
         }
         _ => return None,
     };

@@ -13,6 +13,7 @@ use std::{
 
 use qd_command::Failure;
 use qd_core::Timestamp;
+use qd_mux::Extension;
 use qd_os::text::shell_quote;
 
 use self::judge::{Outcome, Progress, Watch};
@@ -42,6 +43,20 @@ fn follow(name: &str, changed_at: Timestamp) -> (Receiver<Progress>, bool) {
         None
     });
     (receiver, is_in_session)
+}
+
+/// Returns the user's keys for the write-up, or else its command.
+fn report_keys(dialog: &Dialog<'_>) -> String {
+    let keymap = dialog.cli.load_config().keymap;
+    let keys = keymap
+        .chords_for_name(Extension::Report.name())
+        .into_iter()
+        .filter_map(|(mode, chord)| {
+            let route = keymap.route(mode)?;
+            Some(Vec::from_iter(route.iter().chain([&chord]).map(ToString::to_string)).join(" "))
+        });
+    keys.min_by_key(String::len)
+        .unwrap_or_else(|| "`qd action report`".to_owned())
 }
 
 /// Shows the progress until there is a result, and offers the next step.
@@ -76,10 +91,10 @@ pub(super) fn wait(dialog: &Dialog<'_>, service: &ManagedService, changed_at: Ti
         None => Ok(Next::Exit),
         Some((Outcome::Recovered, text)) => {
             show(Tone::Success, &text);
-            if is_in_session && dialog.choose(&[("R", "write the incident report"), ("Esc", "close")]) == Some('R') {
-                qd_command::action::run(dialog.cli, vec!["report".to_owned()])?;
+            if is_in_session {
+                show(Tone::Plain, &format!("{} writes the incident up.", report_keys(dialog)));
             }
-            Ok(Next::Exit)
+            Ok(Next::Pause)
         }
         Some((Outcome::Failing, text)) => offer_next_steps(dialog, service, Tone::Error, &text),
         Some((Outcome::Unknown, text)) => offer_next_steps(dialog, service, Tone::Warning, &text),
