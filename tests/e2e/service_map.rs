@@ -56,7 +56,7 @@ fn panes_follow_the_selection_and_a_dead_service_stays_on_the_map() {
     let house = house.env("QD_HOST_SCOPE", &till.0.id().to_string());
     let terminal = house.term(&[], 80, 24);
     terminal.wait_prompt();
-    terminal.line("qd map till");
+    terminal.line(&format!("{} map till", crate::harness::qd()));
     terminal.wait_text("\u{25b6} ledger");
     terminal.wait_text("logs \u{25b8} till");
 
