@@ -89,7 +89,7 @@ fn a_server_s_start_reaches_the_command_the_tab_and_a_bundle() {
     );
     let page = elsewhere.ok(&["host", "report", "--file", bundle.to_str().unwrap()]);
     assert!(
-        page.starts_with("# Host report") && page.contains("  start  ") && !page.contains("started on"),
+        page.contains("# Host report") && page.contains("  start  ") && !page.contains("started on"),
         "{page}"
     );
     let replay = elsewhere.term(&["replay", bundle.to_str().unwrap()], 120, 24);

@@ -114,3 +114,4 @@ mod upgrade;
 mod vm;
 mod why;
 mod worker;
+mod write_up;
