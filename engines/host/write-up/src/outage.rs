@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::{TimeContext, Timestamp};
-use qd_diagnosis::{Change, Detail, Diagnosis, Entity, Role, Step, Visibility, Window};
+use qd_diagnosis::{Change, Detail, Diagnosis, Entity, EntityKind, ProcessName, Role, Step, Visibility, Window};
 
 use crate::{
     cause::{CauseTally, condition_id},
@@ -24,9 +24,6 @@ const END_PRECISION: Duration = Duration::from_secs(30);
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// A running outage has probably ended if no request has failed for this long.
 const QUIET_TIME: Duration = Duration::from_secs(15);
-/// While a program restarts, its log's errors have another service's name for a few windows.
-const MAX_TRANSIENT_WINDOWS: usize = 15;
-const TRANSIENT_FACTOR: usize = 4;
 const MAX_VICTIMS: usize = 32;
 const MAX_CHANGES: usize = 32;
 
@@ -51,8 +48,8 @@ pub(crate) struct Victim {
     /// The most links between the cause and it. Users see the deepest.
     pub(crate) depth: usize,
     pub(crate) requests: FailedRequests,
-    /// The number of diagnoses that had it.
-    sightings: usize,
+    /// The name of the process that logs its errors.
+    program: Option<String>,
 }
 
 /// The part of an incident in which something failed. A disk may have been filling for days before.
@@ -68,6 +65,8 @@ pub(crate) struct Outage {
     pub(crate) first_seen: Timestamp,
     pub(crate) last_seen: Timestamp,
     pub(crate) last_harm: Timestamp,
+    /// The end of the last outage of the same service.
+    pub(crate) previous_end: Option<Timestamp>,
     /// How often it went away and came back.
     pub(crate) relapses: usize,
     pub(crate) victims: BTreeMap<Entity, Victim>,
@@ -76,8 +75,6 @@ pub(crate) struct Outage {
     /// The ID that the replay's tracker gave its incident.
     incident: String,
     causes: CauseTally,
-    /// No later diagnosis moves its start before this time.
-    earliest_start: Timestamp,
     /// The areas that were hidden when it was last seen. A check that sees less ends nothing.
     hidden: BTreeSet<String>,
     /// The time of the first window that lacked it.
@@ -93,6 +90,14 @@ fn harm(diagnosis: &Diagnosis) -> Vec<&Step> {
         steps.push(&diagnosis.cause);
     }
     steps
+}
+
+/// Returns the process whose errors a step consists of.
+fn reporter(step: &Step) -> Option<&ProcessName> {
+    match step.condition.evidence.first()? {
+        Detail::Logged(errors) => Some(&errors.reporter),
+        _ => None,
+    }
 }
 
 fn hidden_areas(window: &Window) -> impl Iterator<Item = &String> {
@@ -138,17 +143,24 @@ impl Outage {
             changes: Vec::new(),
             incident,
             causes: CauseTally::new(diagnosis),
-            earliest_start: Timestamp(i64::MIN),
+            previous_end: None,
             hidden: BTreeSet::new(),
             absent_at: None,
             last_fault: None,
         }
     }
 
-    /// Sets the start, whatever the diagnoses state.
-    pub(crate) fn start_at(&mut self, time: Timestamp) {
-        (self.since, self.earliest_start, self.last_harm) = (time, time, time);
-        self.began_earlier = false;
+    /// Moves the start after the end of an earlier outage. A log's errors keep their start across a pause of minutes.
+    pub(crate) fn start_after(&mut self, earlier_end: Timestamp, diagnosis: &Diagnosis) {
+        self.previous_end = Some(earlier_end);
+        if self.since <= earlier_end {
+            let starts = harm(diagnosis).into_iter().map(|step| step.since);
+            self.since = starts
+                .filter(|start| *start > earlier_end)
+                .min()
+                .unwrap_or(self.first_seen);
+            (self.last_harm, self.began_earlier) = (self.since, false);
+        }
     }
 
     pub(crate) fn shares_victim(&self, diagnosis: &Diagnosis) -> bool {
@@ -169,6 +181,14 @@ impl Outage {
         self.incident == incident && previous <= deadline && is_unbroken()
     }
 
+    /// Returns whether a step has a victim's errors under the name of its program, as it does once that has exited.
+    fn is_alias(&self, step: &Step) -> bool {
+        let has_exited = reporter(step).is_some_and(|process| process.pid.is_none());
+        let is_new_program = step.entity.kind == EntityKind::Program && !self.victims.contains_key(&step.entity);
+        let mut programs = self.victims.values().filter_map(|victim| victim.program.as_deref());
+        has_exited && is_new_program && programs.any(|program| program == step.entity.name)
+    }
+
     pub(crate) fn observe(
         &mut self,
         diagnosis: &Diagnosis,
@@ -187,20 +207,25 @@ impl Outage {
             self.last_fault = Some(now);
         }
         for step in harm(diagnosis) {
+            if self.is_alias(step) {
+                continue;
+            }
             self.last_harm = self.last_harm.max(requests.last_harm(step, now));
-            if (self.earliest_start..self.since).contains(&step.since) {
+            if step.since < self.since && Some(step.since) > self.previous_end {
                 (self.since, self.began_earlier) = (step.since, step.condition.began_earlier);
             }
         }
         for step in diagnosis.victims() {
-            if self.victims.len() < MAX_VICTIMS || self.victims.contains_key(&step.entity) {
+            let has_room = self.victims.len() < MAX_VICTIMS || self.victims.contains_key(&step.entity);
+            if has_room && !self.is_alias(step) {
                 let victim = self.victims.entry(step.entity.clone()).or_insert_with(|| Victim {
                     name: service_name(step, self.origin),
                     depth: 0,
-                    sightings: 0,
+                    program: None,
                     requests: FailedRequests::default(),
                 });
-                victim.sightings += 1;
+                let program = reporter(step).map(|process| process.name.clone());
+                victim.program = program.or(victim.program.take());
                 victim.depth = victim.depth.max(step.depth);
             }
         }
@@ -237,6 +262,11 @@ impl Outage {
         }
     }
 
+    /// Returns when it last did harm, if a later check has found it gone.
+    pub(crate) fn known_end(&self) -> Option<Timestamp> {
+        self.absent_at.map(|_| self.last_harm)
+    }
+
     pub(crate) fn is_running(&self, now: Timestamp) -> bool {
         self.status(now) == Status::Running
     }
@@ -253,8 +283,6 @@ impl Outage {
     /// Returns the victims, those that users see first.
     pub(crate) fn victims_from_outside(&self) -> Vec<(&Entity, &Victim)> {
         let mut victims = Vec::from_iter(&self.victims);
-        let most = victims.iter().map(|(_, victim)| victim.sightings).max().unwrap_or(0);
-        victims.retain(|(_, victim)| victim.sightings > MAX_TRANSIENT_WINDOWS.min(most / TRANSIENT_FACTOR));
         victims.sort_by_key(|(_, victim)| std::cmp::Reverse(victim.depth));
         victims
     }

@@ -10,12 +10,11 @@ use crate::{
     outage::{Outage, Status, Victim, service_name},
     replay::{Origin, Replay},
     text::{Formatter, duration},
-    timeline::{Entry, Kind, Timeline},
+    timeline::{Entry, Kind, MAX_OTHER_OUTAGES, Timeline},
 };
 
 const MAX_TITLE_NAMES: usize = 3;
 const MAX_IMPACTS: usize = 5;
-const MAX_OTHER_OUTAGES: usize = 10;
 const MAX_EVIDENCE: usize = 10;
 const MAX_ALTERNATIVES: usize = 3;
 /// Logs round their times down, so a change may be dated this much after the failures that follow it.
@@ -53,7 +52,8 @@ impl Page<'_> {
             return format!("{host_report}\n## Notes\n\n{}\n", notes.render());
         };
         let episodes = self.replay.episodes();
-        let timeline = Timeline::new(&self.format, lead, self.records, self.sources.changes, episodes);
+        let mut timeline = Timeline::new(&self.format, lead, self.records, self.sources.changes, episodes);
+        timeline.add_others(others);
         let mut parts = vec![
             format!("# Incident: {}", self.title(lead)),
             self.summary(lead, &timeline),
@@ -324,7 +324,11 @@ fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
     let is_related = |entry: &&Entry| {
         let is_change = matches!(entry.kind, Kind::Action | Kind::RelatedChange);
         let is_earlier = entry.time <= outage.since.after(TIME_TOLERANCE);
-        is_change && is_earlier && entry.is_success && entry.subjects.iter().any(is_involved)
+        let is_last_repair = outage
+            .previous_end
+            .is_some_and(|end| entry.time <= end.after(REPAIR_TOLERANCE));
+        let is_in_time = is_earlier && !is_last_repair;
+        is_change && is_in_time && entry.is_success && entry.subjects.iter().any(is_involved)
     };
     let related = timeline.entries.iter().filter(is_related);
     // The edit of a file says more than the restart that made it active.

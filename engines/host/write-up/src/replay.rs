@@ -116,10 +116,9 @@ impl Scope {
             Some(outage) => outage.observe(diagnosis, window, &self.requests, clock),
             None => {
                 let mut outage = Outage::new(origin, incident, diagnosis, window);
-                // The errors of a log keep their start across a pause of some minutes.
                 let earlier = self.outages.iter().filter(|old| old.shares_victim(diagnosis));
-                if earlier.map(|old| old.last_harm).max() >= Some(outage.since) {
-                    outage.start_at(window.end);
+                if let Some(end) = earlier.filter_map(Outage::known_end).max() {
+                    outage.start_after(end, diagnosis);
                 }
                 outage.observe(diagnosis, window, &self.requests, clock);
                 self.outages.push(outage);

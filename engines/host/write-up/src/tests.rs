@@ -2,7 +2,8 @@ use std::sync::Arc;
 
 use qd_core::{Instant, Mono, Record, Severity, SourceId};
 use qd_diagnosis::{
-    Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, LoggedErrors, Requests, Role, build,
+    Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, LoggedErrors, ProcessName, Requests, Role,
+    build,
 };
 
 use super::*;
@@ -182,6 +183,27 @@ fn an_outage_ends_with_its_last_failed_request_although_its_finding_lingers() {
         &render(0..=90, 90, &[], facts),
         &["failed for 30s", "over since 08:00:30"],
     );
+}
+
+#[test]
+fn the_errors_of_an_exited_process_are_no_second_service() {
+    let page = render(0..100, 100, &[], |second| {
+        let (name, pid) = if second <= 30 {
+            ("shop", Some(7))
+        } else {
+            ("python3", None)
+        };
+        let mut errors = condition("errors", Role::Symptom, "write refused");
+        let reporter = ProcessName::new("python3", pid);
+        errors.evidence = vec![Detail::Logged(build!(LoggedErrors { reporter }))];
+        let fact = Fact::new(
+            Entity::new(EntityKind::Program, name),
+            START,
+            Detail::Condition(Arc::new(errors)),
+        );
+        Vec::from_iter((second < 40).then(|| Arc::new(fact)))
+    });
+    assert_has(&page, &["# Incident: `shop` failed for 30s\n"]);
 }
 
 #[test]

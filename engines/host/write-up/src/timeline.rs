@@ -22,6 +22,7 @@ const AFTERMATH: Duration = Duration::from_secs(5 * 60);
 const END_TOLERANCE: Duration = Duration::from_secs(20);
 /// Two collectors date one change up to this far apart.
 const CHANGE_TOLERANCE: Duration = Duration::from_secs(60);
+pub(crate) const MAX_OTHER_OUTAGES: usize = 10;
 const MAX_DIFF_LINES: usize = 40;
 
 /// The type of an entry. Entries of the same second have this order.
@@ -305,6 +306,26 @@ impl<'a> Timeline<'a> {
         for (time, kind, text) in [(outage.since, Kind::Start, start), (time, Kind::End, end)] {
             self.entries.push(Entry::new(time, kind, "", format!("**{text}.**")));
         }
+    }
+
+    /// Adds the starts and ends of other outages that lie among the entries, since those may belong to them.
+    pub(crate) fn add_others(&mut self, others: &[&Outage]) {
+        let Some((first, last)) = self.entries.first().zip(self.entries.last()) else {
+            return;
+        };
+        let period = first.time..=last.time;
+        for other in others.iter().take(MAX_OTHER_OUTAGES) {
+            let start = (other.since, Kind::Start, "Another outage begins.");
+            let end = other
+                .known_end()
+                .map(|time| (time, Kind::End, "That other outage ends."));
+            let bounds = std::iter::once(start).chain(end);
+            for (time, kind, text) in bounds.filter(|(time, ..)| period.contains(&other.since) && period.contains(time))
+            {
+                self.entries.push(Entry::new(time, kind, "", text.to_owned()));
+            }
+        }
+        self.sort();
     }
 
     /// Keeps the entries of each kind that are closest to the outage's start or end.

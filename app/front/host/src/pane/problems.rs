@@ -269,7 +269,15 @@ impl ProblemList<'_> {
         let above = (0..self.selected).rev().find(|index| !add(*index));
         let below = (self.selected + 1..count).find(|index| !add(*index));
         entries.sort_by_key(|entry| entry.index);
-        if let Some(index) = below.or(above) {
+        let is_fold = |index: &usize| {
+            let row = self.table.row(*index).filter(|_| index + 1 == count && above.is_none());
+            row.zip(self.fold).is_some_and(|(row, fold)| row.item.key() == fold.key)
+        };
+        // The line of the ended findings needs no more room than a note about it.
+        if let Some(index) = below.filter(is_fold) {
+            let lines = self.lines(index, 0);
+            entries.push(Entry { index, lines });
+        } else if let Some(index) = below.or(above) {
             let notes = [
                 above.map(|last| format!("\u{2191} {} more", last + 1)),
                 below.map(|first| format!("\u{2193} {} more", count - first)),
