@@ -57,7 +57,7 @@ pub(super) struct Tracker {
     calls: BTreeMap<(NodeKey, NodeKey), Timestamp>,
 }
 
-/// Returns the guest with a name, or with an ID of `qd vm ls` such as `libvirt:web` or `qemu:812`.
+/// Returns the guest with a name, which may be qualified as in `libvirt:web` or `qemu:812`.
 fn find_guest(id: &str, services: &Services) -> Result<Entity, SelectError> {
     let is_named = |service: &&Service| match (id.split_once(':'), service.guest_name()) {
         (Some(("qemu" | "firecracker", pid)), _) => pid.parse().is_ok_and(|pid| service.has_pid(pid)),

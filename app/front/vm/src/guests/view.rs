@@ -175,7 +175,12 @@ impl View for GuestsView {
 
     fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
         let guest = actions::selected_guest(cx)?;
-        let mut selected = guest_service(&guest.id, &guest.name).with_own_key(ServiceVerb::Logs, "l");
+        // The ID of libvirt's guests is their UUID, which the model of services does not know.
+        let id = match guest.manager {
+            Manager::Qemu | Manager::Firecracker => guest.id.clone(),
+            manager => format!("{}:{}", manager.as_str(), guest.name),
+        };
+        let mut selected = guest_service(&id, &guest.name).with_own_key(ServiceVerb::Logs, "l");
         if guest.console_log.is_none() && guest.manager_log.is_none() {
             selected = selected.without(ServiceVerb::Logs);
         }
