@@ -111,16 +111,19 @@ fn open_locations(name: &str, locations: &[String], cx: &mut Context) {
     cx.emit(new_tab(escape_line(&format!("logs {name}")), spec));
 }
 
-/// Returns the records of an operation.
-fn changes(operation: &Operation, containers: &[Arc<Container>]) -> Vec<Change> {
+/// Returns the records of an operation, each with the name of its container.
+fn changes(operation: &Operation, containers: &[Arc<Container>]) -> Vec<(String, Change)> {
     let change = |container: &Arc<Container>| {
         let (verb, name) = (operation.verb(), escape_line(&container.name));
-        let place = if is_on_this_machine(container) {
-            ""
+        // The session watches the service of a change, which must not be a local one of the same name.
+        let (service, shown) = if is_on_this_machine(container) {
+            (format!("container:{name}"), name)
         } else {
-            " on a remote daemon"
+            let remote = format!("{name} on a remote daemon");
+            (remote.clone(), remote)
         };
-        Change::new(&container.name, verb, format!("{verb} the container {name}{place}"))
+        let change = Change::new(service, verb, format!("{verb} the container {shown}"));
+        (container.name.clone(), change)
     };
     containers.iter().map(change).collect()
 }
@@ -337,10 +340,10 @@ impl ContainerView {
                  changes,
              }| {
                 let Some(reply) = reply.try_take() else { return true };
-                for change in changes {
+                for (container, change) in changes {
                     let error = match &reply {
                         Ok(Reply::Done(failures)) => {
-                            let own = failures.iter().find(|(name, _)| *name == change.service);
+                            let own = failures.iter().find(|(name, _)| *name == *container);
                             own.map(|(_, error)| error.to_string())
                         }
                         Ok(_) => None,

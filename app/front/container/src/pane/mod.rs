@@ -111,8 +111,8 @@ struct PendingCommand {
     verb: &'static str,
     subject: String,
     reply: PendingReply<Reply>,
-    /// The records for when it has ended, one for each container that it changes.
-    changes: Vec<Change>,
+    /// The records for when it has ended, by the name of each container that it changes.
+    changes: Vec<(String, Change)>,
 }
 
 struct ContainerView {

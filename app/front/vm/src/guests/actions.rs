@@ -141,8 +141,13 @@ impl GuestsView {
                 cx.info(format!("{} {name}\u{2026}", escape_line(&change.verb())));
                 let (sender, outcome) = mpsc::channel();
                 let (changes, verb) = (self.changes.clone(), escape_line(&change.verb()));
-                let word = verb.split(' ').next().unwrap_or_default();
-                let record = RecordedChange::new(&name, word, format!("{verb} the guest {name}"));
+                let word = match change {
+                    Change::Operation(Operation::ShutDown) => "shutdown",
+                    Change::Operation(Operation::ForceOff) => "destroy",
+                    Change::Operation(Operation::Reboot | Operation::Reset) => "restart",
+                    _ => verb.split(' ').next().unwrap_or_default(),
+                };
+                let record = RecordedChange::new(format!("guest:{name}"), word, format!("{verb} the guest {name}"));
                 let work = move || {
                     let result = sources.perform(&guest, &change);
                     changes.record(&record, &result);

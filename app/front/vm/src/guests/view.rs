@@ -206,6 +206,9 @@ impl View for GuestsView {
 
     fn status(&self, _: &Context) -> String {
         match self.followed_guest() {
+            Some(guest) if describe::problem(guest).is_some() && guest.status() == State::Running.as_str() => {
+                "\u{2717} has a problem".to_owned()
+            }
             Some(guest) if describe::problem(guest).is_some() => format!("\u{2717} {}", guest.status()),
             Some(guest) => format!("{} \u{b7} read-only", guest.status()),
             None if self.tail.is_some() && self.guests.is_empty() && self.scanned_at.is_some() => {

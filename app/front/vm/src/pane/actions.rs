@@ -220,14 +220,18 @@ pub(super) fn change_of(command: &Command) -> Option<Change> {
         Command::Replace(id, _) => (id, "reconfigure"),
         Command::Restore(snapshot) => {
             return Some(Change::new(
-                snapshot,
+                format!("snapshot {snapshot}"),
                 "restore",
                 format!("restore the snapshot {snapshot}"),
             ));
         }
         _ => return None,
     };
-    Some(Change::new(id, verb, format!("{verb} the guest {id}")))
+    Some(Change::new(
+        format!("guest:{id}"),
+        verb,
+        format!("{verb} the guest {id}"),
+    ))
 }
 
 fn show_panel(panel: usize, selected: Option<&String>, cx: &mut Context) {
