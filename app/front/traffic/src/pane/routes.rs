@@ -8,6 +8,7 @@ use qd_core::{
     Wake,
     filter::FieldType::{Duration, Keyword, Number, Text},
 };
+use qd_diagnosis::Endpoint;
 use qd_kit::{
     ActionSpec, Canvas, Column, Focus, Line, Row, Tab, TableAreas, View,
     format::{self, filter_value},
@@ -23,7 +24,7 @@ use qd_pane::{
     option,
     view::{new_tab, pane_spec},
 };
-use qd_services::{Services, select};
+use qd_services::{Peer, Service, Services, select};
 use qd_services_view::DiagnosedServices;
 use qd_traffic::{MonitorConfig, ProbeState, RouteStats, ServiceStatus, Status, Watch};
 use qd_tty::Rect;
@@ -114,16 +115,24 @@ fn resolve<'a>(
     diagnosed: Option<&Services>,
 ) -> (Option<&'a ServiceStatus>, Option<&'a ServiceStatus>) {
     let known = diagnosed.and_then(|services| select(name, services.iter()).ok()?.first().copied());
-    let Some(known) = known else {
-        return (crate::find_named_service(all, name), None);
+    let same = known.and_then(|known| {
+        let same = all.iter().filter(|service| service.info.is_same(known));
+        same.min_by_key(|service| service.is_stopped)
+    });
+    let own = same.or_else(|| crate::find_named_service(all, name).filter(|_| known.is_none()));
+    // The diagnosis knows a program that has exited only by the address that is still called.
+    let is_own = |upstream: &Peer| {
+        let has_entity = known.is_some_and(|known| upstream.entity.as_ref() == Some(&known.entity));
+        let mut addresses = own.iter().flat_map(|own| &own.info.addresses);
+        has_entity || addresses.any(|address| upstream.endpoint == Some(Endpoint::Tcp(*address, None)))
     };
-    let same = all.iter().filter(|service| service.info.is_same(known));
-    let own = same.min_by_key(|service| service.is_stopped);
-    let is_caller = |service: &&ServiceStatus| {
-        let mut callers = known.callers.iter().filter_map(|caller| caller.entity.as_ref());
-        service.metrics.is_some() && callers.any(|entity| service.info.entity.as_ref() == Some(entity))
+    let services = diagnosed.into_iter().flat_map(|services| services.iter());
+    let mut callers = services.filter(|service| service.upstreams.iter().any(is_own));
+    let measured = |caller: &Service| {
+        let mut same = all.iter().filter(|service| service.info.is_same(caller));
+        same.find(|service| service.metrics.is_some())
     };
-    (own, all.iter().find(is_caller))
+    (own, callers.find_map(measured))
 }
 
 fn route_key(route: &RouteStats) -> String {
