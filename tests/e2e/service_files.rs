@@ -9,7 +9,10 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{House, Term, until};
+use crate::{
+    harness::{House, until},
+    term::Term,
+};
 
 const OLD: &str = "[shop]\nsession_ttl = 3600\n";
 const NEW: &str = "[shop]\nsession_ttl = 0\n";
