@@ -59,10 +59,10 @@ pub struct Recovery {
 /// The state of the workload at one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Observation {
-    /// The rollout is complete, and no problem is found. `is_partial` is whether some kinds could not be checked.
+    /// The rollout is complete, and nothing fails. `doubt` is a warning that remains, or a gap in the check.
     Ready {
         pods: u64,
-        is_partial: bool,
+        doubt: Option<String>,
     },
     Problem {
         summary: String,
@@ -78,18 +78,17 @@ fn judge(label: &str, observation: &Observation, elapsed: Duration, ready_for: D
     let (outcome, text) = match observation {
         Observation::Ready { pods: 0, .. } => (RecoveryOutcome::Unknown, format!("cannot tell: {label} has no pods")),
         Observation::Ready { .. } if ready_for < SETTLE_TIME => return None,
-        Observation::Ready { pods, is_partial } => {
+        Observation::Ready { pods, doubt } => {
             let ready = format!("{pods} of {pods} pods of {label} are ready");
-            if *is_partial {
-                (
+            match doubt {
+                Some(doubt) => (
                     RecoveryOutcome::Unknown,
-                    format!("cannot tell: {ready}, but the check is partial; requests are not seen"),
-                )
-            } else {
-                (
+                    format!("cannot tell: {ready}, but {doubt}; requests are not seen"),
+                ),
+                None => (
                     RecoveryOutcome::Recovered,
                     format!("recovered: {ready}, with no finding; requests are not seen"),
-                )
+                ),
             }
         }
         Observation::Problem { summary, has_new_pod } if *has_new_pod || elapsed >= OLD_PODS_GRACE => {
@@ -168,17 +167,21 @@ impl RecoveryWatch {
         let object = workload.read(client).await?;
         let scope = Scope::Namespace(workload.namespace.clone());
         let all = fetch_findings(client, &scope).await?;
-        let harms_workload = |diagnosis: &&Diagnosis| {
-            let mut path = diagnosis.steps().filter(|step| step.is_on_path());
-            diagnosis.is_outage() && path.any(|step| ObjectName::from_entity(&step.entity) == name)
-        };
         let report = diagnose(std::slice::from_ref(&all.window));
-        let key = report
-            .diagnoses
-            .iter()
-            .find(harms_workload)
-            .map(|diagnosis| &diagnosis.cause.condition.key);
-        if let Some(finding) = all.findings.iter().find(|finding| Some(&finding.key) == key) {
+        let find = |is_outage: bool| {
+            let concerns_workload = |diagnosis: &&Diagnosis| {
+                let mut path = diagnosis.steps().filter(|step| step.is_on_path());
+                diagnosis.is_outage() == is_outage && path.any(|step| ObjectName::from_entity(&step.entity) == name)
+            };
+            let mut own = report.diagnoses.iter().filter(concerns_workload);
+            own.find_map(|diagnosis| {
+                all.findings
+                    .iter()
+                    .find(|finding| finding.key == diagnosis.cause.condition.key)
+            })
+        };
+        let warning = find(false).map(|finding| format!("a warning remains: {}", finding.summary));
+        if let Some(finding) = find(true) {
             let restarted = restart_time(&object["spec"]["template"]["metadata"]);
             let is_new_and_affected = |pod: &Value| {
                 let metadata = &pod["metadata"];
@@ -189,12 +192,13 @@ impl RecoveryWatch {
                 has_new_pod: workload.fetch_pods(client).await?.iter().any(is_new_and_affected),
             });
         }
+        // Few users of a namespace may list nodes, and a failed node shows in its pods.
+        let is_partial = all.unchecked.iter().any(|(kind, _)| *kind != "nodes");
         Ok(match rollout_state(workload, &object)? {
             RolloutState::Waiting(reason) => Observation::Waiting(reason),
             RolloutState::Complete => Observation::Ready {
                 pods: desired_pods(&name, &object).unwrap_or(0),
-                // Few users of a namespace may list nodes, and a failed node shows in its pods.
-                is_partial: all.unchecked.iter().any(|(kind, _)| *kind != "nodes"),
+                doubt: warning.or_else(|| is_partial.then(|| "the check is partial".to_owned())),
             },
         })
     }
@@ -209,7 +213,10 @@ mod tests {
 
     #[test]
     fn only_lasting_and_complete_evidence_is_a_recovery() {
-        let ready = |pods, is_partial| Observation::Ready { pods, is_partial };
+        let ready = |pods, is_partial: bool| Observation::Ready {
+            pods,
+            doubt: is_partial.then(|| "the check is partial".to_owned()),
+        };
         let problem = |has_new_pod| Observation::Problem {
             summary: "web crashes".to_owned(),
             has_new_pod,

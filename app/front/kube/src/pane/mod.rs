@@ -151,6 +151,25 @@ pub(crate) fn is_read_only(spec: &PaneSpec) -> Result<bool, Refused> {
     value.parse().map_err(invalid)
 }
 
+/// Starts the engine. The companions in a workload's tab record no events, since each would repeat those of the others.
+fn start_engine(
+    context: &OpenContext<'_>,
+    spec: &PaneSpec,
+    config: KubeConfig,
+) -> Result<EngineGuard<KubeEngine>, Refused> {
+    if qd_pane::companions::Role::from_spec(spec).is_none() {
+        return EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT);
+    }
+    let handle = context
+        .supervisor
+        .start(context.outlet.source().clone(), config, Policy::default());
+    Ok(EngineGuard::new(
+        handle.map_err(refused)?,
+        Arc::clone(&context.wake),
+        SHUTDOWN_TIMEOUT,
+    ))
+}
+
 /// Opens the tables of objects, kinds, namespaces and contexts.
 pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<KubePane, Refused> {
     let text = |key| option(spec, key).map(str::to_owned);
@@ -176,7 +195,7 @@ pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Resu
         fronts: context.fronts,
         client,
         cluster: None,
-        handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
+        handle: start_engine(context, spec, config)?,
         is_read_only: read_only,
         snapshot: Arc::default(),
         tabs: [
