@@ -100,6 +100,11 @@ fn reporter(step: &Step) -> Option<&ProcessName> {
     }
 }
 
+/// Returns whether a fact's time is stated. An object that is missing from a cluster has none.
+pub(crate) fn is_known(time: Timestamp) -> bool {
+    time > Timestamp::default()
+}
+
 fn hidden_areas(window: &Window) -> impl Iterator<Item = &String> {
     let hidden = window.coverage().filter(|area| area.visibility == Visibility::Hidden);
     hidden.map(|coverage| &coverage.area)
@@ -129,15 +134,17 @@ impl Outage {
     pub(crate) fn new(origin: Origin, incident: String, diagnosis: &Diagnosis, window: &Window) -> Self {
         let first = harm(diagnosis).into_iter().min_by_key(|step| step.since);
         let first = first.unwrap_or(&diagnosis.cause);
+        let known_start = Some(first.since).filter(|start| is_known(*start));
+        let since = known_start.unwrap_or(window.end);
         Self {
             origin,
             scope: window.scope.clone(),
             recorded_id: None,
-            since: first.since,
-            began_earlier: first.condition.began_earlier,
+            since,
+            began_earlier: first.condition.began_earlier || known_start.is_none(),
             first_seen: window.end,
             last_seen: window.end,
-            last_harm: first.since,
+            last_harm: since,
             relapses: 0,
             victims: BTreeMap::new(),
             changes: Vec::new(),
@@ -211,7 +218,8 @@ impl Outage {
                 continue;
             }
             self.last_harm = self.last_harm.max(requests.last_harm(step, now));
-            if step.since < self.since && Some(step.since) > self.previous_end {
+            let is_own_start = is_known(step.since) && Some(step.since) > self.previous_end;
+            if is_own_start && step.since < self.since {
                 (self.since, self.began_earlier) = (step.since, step.condition.began_earlier);
             }
         }
@@ -232,7 +240,8 @@ impl Outage {
         let path = diagnosis.steps().filter(|step| step.is_on_path());
         for detail in path.flat_map(|step| &step.condition.evidence) {
             let Detail::Changed(change) = detail else { continue };
-            if self.changes.len() < MAX_CHANGES && !self.changes.contains(change) {
+            let is_new = is_known(change.time) && !self.changes.contains(change);
+            if is_new && self.changes.len() < MAX_CHANGES {
                 self.changes.push(change.clone());
             }
         }

@@ -11,7 +11,7 @@ use qd_diagnosis::{Diagnosis, IncidentTracker, Role, Window, diagnose};
 use crate::{
     cause::{ConditionId, condition_id},
     impact::RequestHistory,
-    outage::Outage,
+    outage::{Outage, is_known},
 };
 
 /// The recorded facts of a host are current if they are at most this old.
@@ -150,11 +150,9 @@ impl Scope {
             }
             // A relapse keeps the finding's start.
             let is_relapse = |old: &Episode| old.id == id && old.last_held >= diagnosis.since;
-            let since = if self.episodes.iter().any(is_relapse) {
-                now
-            } else {
-                diagnosis.since.max(diagnosis.cause.since)
-            };
+            let stated = diagnosis.since.max(diagnosis.cause.since);
+            let is_stated = is_known(stated) && !self.episodes.iter().any(is_relapse);
+            let since = if is_stated { stated } else { now };
             self.episodes.push(Episode {
                 id,
                 severity: diagnosis.severity,

@@ -207,6 +207,17 @@ fn the_errors_of_an_exited_process_are_no_second_service() {
 }
 
 #[test]
+fn a_fault_without_a_start_dates_from_its_first_check() {
+    let missing = Detail::Condition(Arc::new(condition("missing", Role::Fault, "DNS is down")));
+    let fact = Arc::new(Fact::new(Entity::new(EntityKind::Object, "dns"), Timestamp(0), missing));
+    let page = render(0..=20, 20, &[], |_| vec![Arc::clone(&fact)]);
+    assert_has(
+        &page,
+        &["at least 20s so far, since 2027-01-15 08:00:00 UTC or earlier."],
+    );
+}
+
+#[test]
 fn an_outage_is_over_only_if_a_check_saw_that() {
     let running = errors_during(10..=1000);
     assert_has(

@@ -8,7 +8,7 @@ use qd_host_model::{Change, ChangeKind};
 use crate::{
     outage::{Outage, Status},
     recording::{SESSION_SOURCE, field},
-    replay::Episode,
+    replay::{Episode, Origin},
     text::{Formatter, duration},
 };
 
@@ -195,6 +195,8 @@ impl<'a> Timeline<'a> {
         };
         let entries = &mut timeline.entries;
         entries.retain(|entry| period(entry.kind).contains(&entry.time));
+        // The machine from which a cluster is watched is rarely one of its nodes.
+        let changes = if outage.origin == Origin::Host { changes } else { &[] };
         for change in changes {
             let is_cited = |cited| is_same_change(cited, change);
             // The first start of a service is cited too, but is no change to it.
