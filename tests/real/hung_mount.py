@@ -63,6 +63,7 @@ PANES: list[tuple[str, str, list[tuple[str, str]]]] = [
     ("container endpoint=unix://{}/docker.sock", "not found", [("r", "")]),
     ("fleet inventory={}/inventory", "names no host", [("r", "")]),
     ("host", "mem ", []),
+    ("files service=shop file={}/proxy.yaml", "network mount", []),
     ("traffic source=logs", "", [("r", "")]),
     ("why target=shop passive=true", "not started", []),
 ]

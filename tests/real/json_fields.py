@@ -170,7 +170,7 @@ def host() -> None:
     os.rmdir("/run/systemd/system")
     with socket.create_server(("127.0.0.1", 8009), backlog=1):
         # The start of this listening process is a change, also on a machine that has had no other for a day.
-        sample("host changes")
+        sample("host changes", "--diff")
         clients = []
 
         def overflow() -> None:
