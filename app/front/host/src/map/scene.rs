@@ -95,7 +95,14 @@ impl<'a> SceneBuilder<'a> {
             NodeKey::Service(entity) => Some(entity),
             _ => None,
         }));
-        let services = Vec::from_iter(entities.iter().map(|entity| service_for(entity, &entities, all)));
+        let mut services = Vec::from_iter(entities.iter().map(|entity| service_for(entity, &entities, all)));
+        for port in all.iter() {
+            let owner = input.survey.owner_of(port, all).map(|owner| &owner.entity);
+            if let Some(service) = services.iter_mut().find(|service| Some(&service.entity) == owner) {
+                service.listeners.extend_from_slice(&port.listeners);
+                service.servers.extend_from_slice(&port.servers);
+            }
+        }
         Self {
             input,
             all,

@@ -1,7 +1,7 @@
 //! Reads the parts of the map that are in files: configured upstreams, directories, and services that do not run.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -10,9 +10,9 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
-use qd_host_model::{Sample, details::SampleDetails};
+use qd_host_model::{Sample, Socket, details::SampleDetails};
 use qd_inspect::{ProcessDir, files::modified};
-use qd_services::{ContainerNames, Service, ServiceFinder, select, settings::Settings};
+use qd_services::{ContainerNames, Service, ServiceFinder, Services, bound_endpoint, select, settings::Settings};
 use rustix::fs::Access;
 
 /// How long the settings of a service that is not on the map are reused. They only tell whether it joins the map.
@@ -39,6 +39,8 @@ pub(super) struct Setup {
     pub(super) edited_at: Option<Timestamp>,
     /// A directory of the service that this user may enter.
     pub(super) directory: Option<String>,
+    /// For a port whose owner is hidden, the service that should own it.
+    owner: Option<Entity>,
     read_at: Instant,
 }
 
@@ -60,6 +62,34 @@ impl Survey {
     pub(super) fn covers(&self, request: &SurveyRequest) -> bool {
         let is_read = |service: &Service| self.setups.contains_key(&service.entity);
         request.members.iter().all(is_read) && (self.has_searched || request.missing_name.is_none())
+    }
+
+    /// Returns the running service behind a port whose owner is hidden: the only one that is set up to listen there.
+    pub(super) fn owner_of<'a>(&self, port: &Service, services: &'a Services) -> Option<&'a Service> {
+        let listener = hidden_listener(port)?;
+        let endpoint = bound_endpoint(listener);
+        let may_own = |service: &&Service| {
+            let mut users = service.processes.iter().map(|process| process.info.uid);
+            users.any(|user| listener.uid.is_none() || user == listener.uid)
+        };
+        let is_configured = |setup: &Setup| {
+            setup
+                .listeners
+                .iter()
+                .any(|own| own.accepts(&endpoint) || endpoint.accepts(own))
+        };
+        let configured = self
+            .setups
+            .iter()
+            .filter(|(_, setup)| is_configured(setup))
+            .map(|(entity, _)| entity);
+        let declared = self.setups.get(&port.entity).and_then(|setup| setup.owner.as_ref());
+        let entities = BTreeSet::from_iter(configured.chain(declared));
+        let mut owners = entities
+            .into_iter()
+            .filter_map(|entity| services.by_entity(entity))
+            .filter(may_own);
+        owners.next().filter(|_| owners.next().is_none())
     }
 
     /// Returns new readings. It can block.
@@ -111,6 +141,8 @@ impl Setup {
         let edits = on_host.filter_map(|file| Some(modified(&std::fs::metadata(&file.path).ok()?)));
         Self {
             edited_at: edits.max(),
+            owner: hidden_listener(service)
+                .and_then(|listener| ServiceFinder::new(sample).read_server_at(&bound_endpoint(listener), |_| None)),
             directory: directory(service, &settings),
             files: settings.files.into_iter().map(|file| file.path).collect(),
             listeners: settings.listeners,
@@ -118,6 +150,14 @@ impl Setup {
             read_at: Instant::now(),
         }
     }
+}
+
+/// Returns the first listener of a port whose owner is hidden.
+fn hidden_listener(service: &Service) -> Option<&Socket> {
+    service
+        .listeners
+        .first()
+        .filter(|_| service.entity.kind == EntityKind::Resource && service.processes.is_empty())
 }
 
 /// Returns its working directory, or else that of its configuration or data. A container's paths are not the host's.

@@ -118,8 +118,8 @@ impl Tracker {
         };
         let mut links = call_finder.links(problems.iter().map(|problem| problem.diagnosis));
         for link in &mut links {
-            link.callee = self.canonical(&link.callee, &services);
-            link.caller = self.canonical(&link.caller, &services);
+            link.callee = self.canonical(&link.callee, &services, input);
+            link.caller = self.canonical(&link.caller, &services, input);
             if is_passing_client(link, &centre, &services, sample) {
                 link.caller = NodeKey::Visitors;
             }
@@ -247,11 +247,18 @@ impl Tracker {
         candidates.next().filter(|_| candidates.next().is_none())
     }
 
-    /// Replaces a program that no longer runs by the only one of its name on the map. Facts outlive a restart.
-    fn canonical(&self, key: &NodeKey, services: &Services) -> NodeKey {
+    /// Replaces a hidden port by its owner, and a program that no longer runs by the only one of its name on the map,
+    /// since facts outlive a restart.
+    fn canonical(&self, key: &NodeKey, services: &Services, input: &Input<'_>) -> NodeKey {
         let NodeKey::Service(entity) = key else {
             return key.clone();
         };
+        let port = services
+            .by_entity(entity)
+            .filter(|_| self.centre.as_ref() != Some(entity));
+        if let Some(owner) = port.and_then(|port| input.survey.owner_of(port, services)) {
+            return NodeKey::Service(owner.entity.clone());
+        }
         let is_running = services
             .by_entity(entity)
             .is_some_and(|service| service.main().is_some());
@@ -287,7 +294,10 @@ impl Tracker {
             now.since(*seen) < CALL_RETENTION && is_relevant(caller) && is_relevant(callee)
         });
         let recalled = self.calls.keys().cloned();
-        links.extend(recalled.map(|(caller, callee)| Link::new(caller, callee, !input.is_live)));
+        links.extend(
+            recalled
+                .map(|(caller, callee)| Link::new(caller, self.canonical(&callee, services, input), !input.is_live)),
+        );
     }
 }
 
