@@ -68,9 +68,9 @@ fn the_broken_hop_comes_first_and_is_marked_in_ascii_too() {
     let rows = draw(&mut map_of(outage()), 40, 4, &theme(Glyphs::Ascii));
     let expected = [
         " x redis has exited",
-        " nginx ---->[! shop]----+-x-> x redis",
-        "             31/s  12ms +...> pdf",
-        "             38% errors",
+        " nginx ----->[! shop]----+-x--> x redis",
+        "              31/s  12ms +....> pdf",
+        "              38% errors",
     ];
     assert_eq!(rows, expected);
 }
