@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use qd_diagnosis::{Call, CallFailure, Detail, Diagnosis, Endpoint, Entity, EntityKind, ListenerState, Step};
 use qd_services::{Peer, Service, ServiceFinder, Services};
 
-use super::{profile::Profile, tracker::Input};
+use super::{containers, profile::Profile, tracker::Input};
 
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +65,7 @@ impl CallFinder<'_, '_> {
         for service in self.services.iter() {
             let own = NodeKey::Service(service.entity.clone());
             for peer in &service.upstreams {
-                let mut link = Link::new(own.clone(), self.callee(peer), peer.is_assumed);
+                let mut link = Link::new(own.clone(), self.callee(&service.entity, peer), peer.is_assumed);
                 link.failure = peer.failure;
                 links.push(link);
             }
@@ -84,15 +84,32 @@ impl CallFinder<'_, '_> {
             .iter()
             .map(|(entity, profile)| (entity, &profile.upstreams));
         for (entity, upstreams) in configured.chain(remembered) {
-            let callees = upstreams.iter().map(|endpoint| self.callee_at(None, endpoint));
+            let callees = upstreams.iter().map(|endpoint| self.callee_at(entity, None, endpoint));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, true)));
         }
-        for (entity, measurement) in self.input.measured {
-            let callees = measurement
-                .upstreams
+        let probed = self
+            .input
+            .measured
+            .iter()
+            .map(|(entity, measurement)| (entity, &measurement.upstreams));
+        let connected = self
+            .input
+            .survey
+            .setups
+            .iter()
+            .map(|(entity, setup)| (entity, &setup.servers));
+        for (entity, addresses) in probed.chain(connected) {
+            let callees = addresses
                 .iter()
-                .map(|address| self.callee_at(None, &Endpoint::Tcp(*address, None)));
+                .map(|address| self.callee_at(entity, None, &Endpoint::Tcp(*address, None)));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, false)));
+        }
+        for (caller, callee) in containers::dependencies(self.services) {
+            links.push(Link::new(
+                NodeKey::Service(caller.clone()),
+                NodeKey::Service(callee.clone()),
+                true,
+            ));
         }
         for (index, diagnosis) in diagnoses.enumerate() {
             for step in diagnosis.steps().filter(|step| step.is_on_path()) {
@@ -117,20 +134,25 @@ impl CallFinder<'_, '_> {
             .or(is_service.then_some(&step.entity));
         Link {
             caller: caller.cloned().map_or(NodeKey::Visitors, NodeKey::Service),
-            callee: self.callee_at(call.server.as_ref().and_then(|server| server.pid), &call.endpoint),
+            callee: self.callee_at(
+                caller.unwrap_or(&step.entity),
+                call.server.as_ref().and_then(|server| server.pid),
+                &call.endpoint,
+            ),
             failure: call.failure,
             is_assumed: false,
             problem: Some(problem),
         }
     }
 
-    fn callee_at(&self, pid: Option<u32>, endpoint: &Endpoint) -> NodeKey {
-        self.callee(&self.finder.peer_at(self.services, pid, endpoint))
+    fn callee_at(&self, client: &Entity, pid: Option<u32>, endpoint: &Endpoint) -> NodeKey {
+        self.callee(client, &self.finder.peer_at(self.services, pid, endpoint))
     }
 
-    fn callee(&self, peer: &Peer) -> NodeKey {
+    fn callee(&self, client: &Entity, peer: &Peer) -> NodeKey {
+        let container = || containers::server_at(client, peer.endpoint.as_ref()?, self.services).cloned();
         let absent = || self.absent_server(peer.endpoint.as_ref()?);
-        let entity = peer.entity.clone().or_else(absent);
+        let entity = peer.entity.clone().or_else(container).or_else(absent);
         entity.map_or_else(|| NodeKey::Address(peer.name.clone()), NodeKey::Service)
     }
 

@@ -4,6 +4,7 @@
 //! files are read by a [`Survey`], less often and on a thread of their own, so that a hung mount does not stop the map.
 
 mod calls;
+mod containers;
 mod details;
 mod panes;
 mod profile;

@@ -193,10 +193,13 @@ impl<'a> SceneBuilder<'a> {
 
     fn survey_request(&self) -> SurveyRequest {
         let is_member = |service: &Service| self.services.iter().any(|member| member.entity == service.entity);
+        let may_call = |service: &Service| {
+            !service.servers.is_empty() || service.entity.kind == EntityKind::Container && service.main().is_some()
+        };
         let servers = self
             .all
             .iter()
-            .filter(|service| !service.servers.is_empty() && !is_member(service));
+            .filter(|service| may_call(service) && !is_member(service));
         SurveyRequest {
             members: self.services.clone(),
             bystanders: servers.take(MAX_BYSTANDERS).cloned().collect(),

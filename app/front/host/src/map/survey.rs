@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    net::SocketAddr,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -23,7 +24,7 @@ const BYSTANDER_RETENTION: Duration = Duration::from_secs(120);
 pub(super) struct SurveyRequest {
     /// Those on the map.
     pub(super) members: Vec<Service>,
-    /// The other servers, which may be configured to call a member.
+    /// The other servers and containers, which may call a member.
     pub(super) bystanders: Vec<Service>,
     /// The user's name, if nothing in the sample has it.
     pub(super) missing_name: Option<String>,
@@ -34,6 +35,8 @@ pub(super) struct SurveyRequest {
 pub(super) struct Setup {
     pub(super) listeners: Vec<Endpoint>,
     pub(super) upstreams: Vec<Endpoint>,
+    /// The servers to which a container was connected.
+    pub(super) servers: Vec<SocketAddr>,
     pub(super) files: Vec<String>,
     /// When one of `files` was last modified. It is unknown for a container, whose paths are not the host's.
     pub(super) edited_at: Option<Timestamp>,
@@ -141,6 +144,7 @@ impl Setup {
         let edits = on_host.filter_map(|file| Some(modified(&std::fs::metadata(&file.path).ok()?)));
         Self {
             edited_at: edits.max(),
+            servers: Vec::from_iter(super::containers::read_servers(service)),
             owner: hidden_listener(service)
                 .and_then(|listener| ServiceFinder::new(sample).read_server_at(&bound_endpoint(listener), |_| None)),
             directory: directory(service, &settings),
