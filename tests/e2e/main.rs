@@ -70,6 +70,7 @@ mod logs_questions;
 mod logs_reading;
 mod logs_rows;
 mod logs_services;
+mod manage;
 mod memory;
 mod mirror;
 mod new_pane;

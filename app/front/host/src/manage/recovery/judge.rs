@@ -14,6 +14,7 @@ use super::traffic::{Evidence, Tally, Traffic, second};
 
 /// A log is read each second, and its lines get that time. Those of the first seconds may be older than the change.
 const READ_DELAY_SECONDS: i64 = 2;
+const MAX_BASELINE_SECONDS: i64 = 10;
 /// The times after the change from which a failure, and a lack of evidence, are the result.
 const FAILING_AFTER_SECONDS: i64 = 15;
 const UNKNOWN_AFTER_SECONDS: i64 = 25;
@@ -55,7 +56,6 @@ pub(super) struct Watch {
     traffic: BTreeMap<String, Traffic>,
     /// The service, its callers, and those that shared a finding with it.
     related: BTreeSet<String>,
-    has_baseline: bool,
     is_found: bool,
     has_served: bool,
     /// Whether it was part of a finding at the change, and whether it still is.
@@ -105,10 +105,11 @@ impl Watch {
                 logs.entry(name).or_default().push(requests);
             }
         }
-        // A sampler that has just started has not read the logs yet.
-        let is_baseline = !self.has_baseline && now <= self.changed_at + DOWN_SECONDS;
-        self.has_baseline |= !logs.is_empty();
+        let elapsed = now - self.changed_at;
         for (name, logs) in logs {
+            // A sampler that has just started reads the logs late. Their failures are still those from before the change.
+            let is_late_start = elapsed <= MAX_BASELINE_SECONDS && logs.iter().any(|log| log.are_failing());
+            let is_baseline = !self.traffic.contains_key(name) && (elapsed < READ_DELAY_SECONDS || is_late_start);
             self.traffic.entry(name.to_owned()).or_default().add(&logs, is_baseline);
         }
         self.progress(now)
