@@ -244,6 +244,11 @@ impl Watch {
             )
         } else if let Some(text) = describe(Evidence::TooFew) {
             (Outcome::Unknown, format!("too few requests to tell: {text}"))
+        } else if self.was_down && !self.has_problem {
+            (
+                Outcome::Unknown,
+                format!("no traffic: {} is up again, but qd has seen no request", self.name),
+            )
         } else {
             (
                 Outcome::Unknown,
