@@ -152,16 +152,19 @@ fn q_returns_to_the_shell_inside_and_keeps_a_proxy() {
 /// Moves the focus by the arrows in the demo's guide, until that has another kind of advice.
 fn follow_arrows(term: &Term) {
     const ARROWS: [(char, &str); 4] = [('←', "h"), ('↓', "j"), ('↑', "k"), ('→', "l")];
-    let guide = |text: &str| text.lines().rev().nth(1).unwrap_or_default().to_owned();
+    let guide = |screen: &vt100::Screen| {
+        let (rows, columns) = screen.size();
+        screen.rows(0, columns).nth(usize::from(rows) - 2).unwrap_or_default()
+    };
     term.wait_text("leads to");
     for _ in 0..8 {
-        let shown = guide(&term.text());
+        let shown = term.screen(guide);
         let Some((_, key)) = ARROWS.iter().find(|(arrow, _)| shown.contains(*arrow)) else {
             return;
         };
         term.leader(key);
         term.wait("the next step", |screen| {
-            let next = guide(&screen.contents());
+            let next = guide(screen);
             next != shown && next.trim_end().ends_with('.')
         });
     }

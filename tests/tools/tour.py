@@ -2,8 +2,8 @@
 """Retakes the README's animation and the pictures of assets/guide/tour.md from the binary that QD names.
 
 Usage: QD=target/release/qd tests/tools/tour.py [animation] [tour]
-Needs root, tmux, nginx, curl, and the font and libraries of gallery.py. Every frame is a real screen, with the waits cut out.
-The scene `tour` presses the keys of that page without root, and fails if a step does not show what the page describes.
+Needs root, tmux, and the font and libraries of gallery.py. Every frame is a real screen, with the waits cut out.
+Both scenes run `qd demo` without root. `tour` presses the keys of that page, and fails if a step does not show what the page describes.
 """
 
 import contextlib
@@ -14,20 +14,22 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from gallery import BACK_PORT, FRONT_PORT, ISOLATE, ROOT
+from gallery import ISOLATE, ROOT
 from own_load import show_own_load
 from PIL import Image
 from terminal_image import render
 
 sys.path.append(str(ROOT / "tests/real"))
-from readme_incident import outage
 from screen import shell, start
 from session import QD, Session, enter_home
 
 GALLERY = ROOT / "assets/gallery"
-COLUMNS, ROWS = 100, 30
+COLUMNS, ROWS = 120, 40
 LEADER = "C-Space"
-KEY_LABELS = {LEADER: "Ctrl-Space", "Down": "↓", "Up": "↑", "Escape": "Esc"}
+# tmux takes a bare one for the end of its command.
+SEMICOLON = "\\;"
+OUTAGE = "quorum.*shop answers 500"
+KEY_LABELS = {LEADER: "Ctrl-Space", SEMICOLON: ";", "Down": "↓", "Up": "↑", "Right": "→", "Escape": "Esc"}
 # Keeps Esc and the next key from being read as one sequence.
 KEY_GAP_SECONDS = 0.6
 
@@ -71,19 +73,12 @@ class Animation:
 
     def hold(self, seconds: float, *keys: str) -> None:
         caps = " ".join(f"\x1b[1;7;38;2;249;226;175m {KEY_LABELS.get(key, key)} \x1b[0m" for key in keys)
-        self.screens.append(f"{capture(self.terminal)}\x1b[0m\n  \x1b[1m{self.caption:<62}\x1b[0m{caps}")
+        self.screens.append(f"{capture(self.terminal)}\x1b[0m\n  \x1b[1m{self.caption:<76}\x1b[0m{caps}")
         self.milliseconds.append(round(seconds * 1000))
 
     def press(self, seconds: float, *keys: str, shows: str) -> None:
         press(self.terminal, *keys, shows=shows)
         self.hold(seconds, *keys)
-
-    def type(self, text: str) -> None:
-        for offset in range(0, len(text), 3):
-            self.terminal.keys("-l", "--", text[offset:offset + 3])
-            time.sleep(0.2)
-            self.hold(0.08)
-        self.hold(0.5)
 
     def save(self, path: Path) -> None:
         frames = [render(screen, COLUMNS, ROWS + 3, is_paletted=False) for screen in self.screens]
@@ -97,75 +92,72 @@ class Animation:
         first.save(path, save_all=True, append_images=rest, duration=self.milliseconds, loop=0, optimize=True)
 
 
+@contextlib.contextmanager
+def demo() -> Iterator[Session]:
+    """Starts `qd demo` without root, and waits until the shop's tab has its panes."""
+    del os.environ["QD_TEST_MACHINE"]
+    # The user may not be able to reach the binary where it was built.
+    shell(f"chown -R 65534 . && touch qd && mount --bind '{QD}' qd")
+    try:
+        with terminal_with("setpriv --reuid=65534 --regid=65534 --clear-groups sh") as terminal:
+            press(terminal, "./qd demo", "Enter", shows="(?s)POST /checkout.*order \\d+ is paid|Checkouts fail")
+            yield terminal
+    finally:
+        shell("umount -l qd")
+
+
 def animation() -> None:
-    with outage(Path.cwd(), FRONT_PORT, BACK_PORT), terminal_with("sh") as terminal:
+    with demo() as terminal:
         film = Animation(terminal)
-        press(terminal, "qd", "Enter", shows="└ nginx answers 502")
-        time.sleep(15)
-        film.caption = "The site is down. qd opens on the cause."
-        film.hold(3.5, "qd", "Enter")
-        during = time.strftime("%T")
-        film.caption = "One key opens the menu."
-        film.press(1.3, LEADER, shows="INCIDENT")
-        film.caption = "Go to the finding."
-        film.press(0.8, "Down", shows="W why")
-        film.caption = "Read its evidence."
-        film.press(2.7, "Enter", shows="evidence")
-        film.caption = "See which connection fails."
-        film.press(2.2, "Escape", "8", shows="refused")
-        film.caption = "Put the comma back, in the shell."
-        film.press(0.8, "1", LEADER, "Up", shows="TERMINAL")
-        film.type("""sed -i 's/"EUR"/&,/' /etc/shop/shop.json""")
-        film.caption = "A little later, the problem has ended."
-        film.press(2.7, "Enter", shows=r"(?si)no problem.*nginx +ok")
-        film.caption = "Everything was recorded. Go back in time."
-        film.press(1.5, LEADER, "e", shows="timeline ─")
-        film.press(0.6, "t", ":", shows=r"time \(")
-        film.type(during)
-        film.caption = "The panes show the outage as it was."
-        film.press(3.5, "Enter", shows=f"(?s)└ nginx answers 502.*⏸ {during}")
+        film.caption = "A shop behind a proxy, with its carts in a store of three nodes."
+        film.hold(2.5, "qd demo")
+        terminal.wait(OUTAGE)
+        time.sleep(6)
+        film.caption = "Checkouts fail. The map names the cause, and marks the broken hop."
+        film.hold(4)
+        film.caption = "The panes follow the shop. Only POST /checkout answers 500."
+        film.press(2.2, LEADER, "Down", shows="Only POST /checkout fails")
+        film.caption = "Its log says that it cannot save the carts."
+        film.press(2.2, LEADER, "Down", shows="cannot save its carts")
+        film.caption = "Two of the store's three nodes are down."
+        film.press(2.7, LEADER, "Right", LEADER, "Up", shows="restarts the store")
+        film.caption = "Restart it. qd shows the exact command, and asks."
+        film.press(2.7, SEMICOLON, "r", shows="svc -tu")
+        film.caption = "Then it watches the real traffic."
+        film.press(1.2, "y", shows="watching for")
+        terminal.wait("recovered: 0 of")
+        film.hold(2.7)
+        film.caption = "The shop works again."
+        film.press(2.2, "Escape", shows="✓ shop serves its requests")
+        film.caption = "One key writes the incident up."
+        film.press(5, LEADER, "R", shows="Cause:.*quorum")
     film.save(GALLERY / "incident.gif")
 
 
 def tour() -> None:
     screens = {}
-    del os.environ["QD_TEST_MACHINE"]
-    # The user may not be able to reach the binary where it was built.
-    shell(f"chown -R 65534 . && touch qd && mount --bind '{QD}' qd")
-    with terminal_with("setpriv --reuid=65534 --regid=65534 --clear-groups sh") as terminal:
-        press(terminal, "./qd demo", "Enter", shows="└ gateway answers 502")
-        time.sleep(12)
+    with demo() as terminal:
+        terminal.wait(OUTAGE)
+        time.sleep(10)
         screens["finding"] = capture(terminal)
-        press(terminal, LEADER, shows="INCIDENT")
+        press(terminal, "Enter", shows="no region has a leader|cannot save cart \\d+ in the store at")
+        press(terminal, "Escape", LEADER, shows="INCIDENT")
         screens["menu"] = capture(terminal)
-        press(terminal, "Down", "Enter", shows="exited with status")
-        press(terminal, "Escape", "l", shows="Esc back")
-        press(terminal, "Escape", "8", shows="failing +gateway.*refused")
-        press(terminal, "1", LEADER, "2", "r", shows="Cause: webshop")
-        press(terminal, LEADER, "3", LEADER, "Down", "Enter", shows="Content-Type")
-        press(terminal, "Escape", "6", shows=r"GET /products/\{id\}")
-        time.sleep(5)
-        screens["requests"] = capture(terminal)
-        press(terminal, LEADER, "4", shows="1 Lines")
-        press(terminal, "2", shows="3 patterns")
-        time.sleep(8)
-        screens["patterns"] = capture(terminal)
-        press(terminal, "1", "/", "status:502 path:/cart", "Enter", shows=r"(.*GET /cart 502.*\n){5}")
-        press(terminal, LEADER, "6", shows='"currency": "USD"')
+        press(terminal, "Down", shows="Only POST /checkout fails")
+        press(terminal, LEADER, "Down", LEADER, "z", shows="in the store at .*: timed out")
         during = time.strftime("%T")
-        press(terminal, LEADER, "1", LEADER, "Up", "diff shop.json.bak shop.json", "Enter", shows="3c3")
-        press(terminal, "cp shop.json.bak shop.json", "Enter", shows="(?s)Cannot tell.*Solved!")
-        time.sleep(15)
-        press(terminal, LEADER, "e", "t", ":", during, "Enter", "Left", shows="└ gateway answers 502")
+        press(terminal, LEADER, "z", LEADER, "Right", LEADER, "Up", shows="restarts the store")
+        press(terminal, SEMICOLON, "r", shows="svc -tu")
+        press(terminal, "y", shows="recovered: 0 of")
+        screens["recovered"] = capture(terminal)
+        press(terminal, "Escape", shows="✓ shop serves its requests")
+        press(terminal, LEADER, "R", shows=r"(?s)bundle +/.*\.qdb.*Cause:[^\n]*quorum")
+        screens["write-up"] = capture(terminal)
+        press(terminal, "Escape", LEADER, "1", LEADER, "e", "t", ":", during, "Enter", shows="qd-kv.* cannot write")
         screens["timeline"] = capture(terminal)
         press(terminal, "G", "Escape", shows="TERMINAL")
-        press(terminal, LEADER, "R", shows=r"bundle +/.*\.qdb")
-        press(terminal, "Escape", LEADER, "5", shows="3 of 3 nodes respond")
-        press(terminal, "D", "y", shows="one more failure stops writes")
-        press(terminal, "r", shows="3 of 3 nodes respond")
-        press(terminal, LEADER, "p", "open ports", "Enter", shows="listen +webshop")
-        press(terminal, LEADER, "1", "exit", "Enter", shows="The demo has ended")
-    shell("umount -l qd")
+        press(terminal, LEADER, "p", "demo cluster", "Enter", shows="3 of 3 nodes respond")
+        press(terminal, LEADER, "d", "y", shows="The demo has ended")
     for name, screen in screens.items():
         render(screen, COLUMNS, ROWS).save(GALLERY / f"tour-{name}.png", optimize=True)
 

@@ -45,9 +45,10 @@ impl ListedPane {
 
     /// Returns the arrow that moves the focus from this pane towards another.
     fn arrow_to(&self, other: &Self) -> char {
-        if other.left >= self.right {
+        // A folded pane has no width, and is listed at its frame's column.
+        if other.left > self.right {
             '\u{2192}'
-        } else if other.right <= self.left {
+        } else if other.right.max(other.left + 1) < self.left {
             '\u{2190}'
         } else if other.top > self.top {
             '\u{2193}'
@@ -69,7 +70,7 @@ impl Guide {
         let leader = crate::connect::load_config(cli)?.keymap.leader();
         let leader = leader.map_or_else(|| "leader".to_owned(), |key| key.to_string());
         // An outer session takes the first press.
-        let presses = if current_session().is_some() { " twice," } else { "" };
+        let presses = if current_session().is_some() { " twice" } else { "" };
         Ok(Self {
             scenario,
             leader: format!("{leader}{presses}"),
@@ -114,7 +115,9 @@ impl Guide {
                     "The shop is down. Find the cause in the shell, where `cat README` helps.".to_owned()
                 }
             },
-            Phase::Recovered => format!("Solved! `{leader} R` saves the write-up. `{leader} p` and \"demo\" has more."),
+            Phase::Recovered => {
+                format!("Solved! After `{leader}`: `R` saves the write-up, `p` \"demo\" has more, `d` ends.")
+            }
         }
     }
 
@@ -162,6 +165,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_folded_pane_in_the_same_stack_is_above_or_below() {
+        let pane = |x, y, columns| ListedPane::from_json(&json!({"x": x, "y": y, "columns": columns}));
+        let open = pane(61, 10, 58);
+        let others = [pane(60, 20, 0), pane(60, 8, 0), pane(0, 20, 0)];
+        assert_eq!(
+            others.map(|other| open.arrow_to(&other)),
+            ['\u{2193}', '\u{2191}', '\u{2190}']
+        );
+    }
 
     #[test]
     fn the_arrows_lead_from_the_map_through_the_log_to_the_store() {

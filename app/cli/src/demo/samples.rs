@@ -65,7 +65,7 @@ const TABS: [SampleTab; 13] = [
     tab("cluster", "the store and its carts", "kv", &["pd=@STORE@"]),
     tab("vm", "the guest that prints invoices", "guests", &[]),
     tab("search", "a word in the shop's files", "search", &["query=currency"]),
-    tab("logs", "the logs of all services", "logs", &["services=true"]),
+    tab("logs", "the shop's logs and their patterns", "logs", &["service=shop"]),
     tab("why", "follow a request to its cause", "why", &["target=http://@ENTRY@/products"]),
     tab("proxy", "requests with their headers and bodies", "proxy", &["listen=127.0.0.1:0", "to=@SHOP@", "probe=/products"]),
     tab("pipeline", "route the access log by status", "pipeline", &["config=@DIR@/pipeline.yaml"]),

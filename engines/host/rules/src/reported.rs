@@ -37,7 +37,10 @@ impl ReportedFacts {
                 let subject = condition.labels.entry(SUBJECT_LABEL.to_owned());
                 subject.or_insert_with(|| format!("{} {endpoint}", entity.name));
             }
-            let service = store_service(context, entity, &condition);
+            // While a store restarts, nothing listens at its address.
+            let known_service = || earlier.get(&id).map(|(fact, _)| fact.entity.clone());
+            let service = store_service(context, entity, &condition)
+                .or_else(|| store_endpoint(&condition).and_then(|_| known_service()));
             if service
                 .as_ref()
                 .is_some_and(|service| service.short_name() != entity.name)
