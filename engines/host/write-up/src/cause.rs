@@ -1,7 +1,7 @@
 //! Chooses among the causes that the ranking has named during one outage.
 //!
-//! Neither the first nor the last will do. An outage starts with a symptom whose cause is found later, and ends with the
-//! errors that are left after its repair, or with the restart that repairs it.
+//! Neither the first nor the last will do. An outage starts with a symptom whose cause is found later, and ends with
+//! the errors that are left after its repair, or with the restart that repairs it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -155,6 +155,8 @@ impl Page<'_> {
         let (count, percent) = (victim.requests.minimum(), victim.requests.percent(outage.last_harm));
         match percent {
             Some(100) => return format!("{name} failed all of its requests, at least {count} in total"),
+            // The first second of a count also has successes from before the outage.
+            Some(97..) => return format!("{name} failed nearly all of its requests, at least {count} in total"),
             Some(percent) => {
                 return format!("{name} failed about {percent} % of its requests, at least {count} in total");
             }

@@ -112,19 +112,19 @@ impl Scope {
         let incident = finding.and_then(|finding| finding.incident.clone()).unwrap_or_default();
         let previous_time = self.last_time.unwrap_or(window.end);
         let mut latest_first = self.outages.iter_mut().rev();
-        match latest_first.find(|outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end)) {
-            Some(outage) => outage.observe(diagnosis, window, &self.requests, clock),
-            None => {
-                let mut outage = Outage::new(origin, incident, diagnosis, window);
-                let earlier = self.outages.iter().filter(|old| old.shares_victim(diagnosis));
-                if let Some(end) = earlier.filter_map(Outage::known_end).max() {
-                    outage.start_after(end, diagnosis);
-                }
-                outage.observe(diagnosis, window, &self.requests, clock);
-                self.outages.push(outage);
-                self.outages.drain(..self.outages.len().saturating_sub(MAX_ITEMS));
-            }
+        let known = latest_first.find(|outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end));
+        if let Some(outage) = known {
+            outage.observe(diagnosis, window, &self.requests, clock);
+            return;
         }
+        let mut outage = Outage::new(origin, incident, diagnosis, window);
+        let earlier = self.outages.iter().filter(|old| old.shares_victim(diagnosis));
+        if let Some(end) = earlier.filter_map(Outage::known_end).max() {
+            outage.start_after(end, diagnosis);
+        }
+        outage.observe(diagnosis, window, &self.requests, clock);
+        self.outages.push(outage);
+        self.outages.drain(..self.outages.len().saturating_sub(MAX_ITEMS));
     }
 
     /// Begins an episode for each new cause. One that has become the effect of another continues.

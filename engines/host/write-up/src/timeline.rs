@@ -60,6 +60,8 @@ pub(crate) struct Entry {
     label: &'static str,
     /// Markdown without a line break.
     pub(crate) text: String,
+    /// The command that made the change, as Markdown.
+    command: Option<String>,
     /// A code block that follows.
     block: Option<String>,
     /// The service or file that it is about.
@@ -75,6 +77,7 @@ impl Entry {
             kind,
             label,
             text,
+            command: None,
             block: None,
             subjects: Vec::new(),
             is_success: true,
@@ -118,7 +121,7 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
             let is_success = field(record, "status").is_none_or(|status| status == "0");
             let mut entry = new(Kind::Action, if is_success { "Action" } else { "Failed action" });
             if let Some(command) = field(record, "command").filter(|command| !body.contains(command.as_str())) {
-                entry.text = format!("{}, with {}", entry.text, format.code(&command));
+                entry.command = Some(format.code(&command));
             }
             // A test of the configuration changes nothing.
             entry.is_success = is_success && field(record, "verb").is_none_or(|verb| verb != "test");
@@ -132,7 +135,16 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
             entry.is_success = field(record, "outcome")? == "recovered";
             entry
         }
-        "file-changed" if record.get("file").is_some() => new(Kind::RelatedChange, "File"),
+        "file-changed" if record.get("file").is_some() => {
+            let mut entry = new(Kind::RelatedChange, "File");
+            // An edit is noticed after a moment, by which time its first failures may be logged.
+            if let Some(Value::Time(written)) = record.get("written")
+                && distance(*written, entry.time) <= CHANGE_TOLERANCE
+            {
+                entry.time = *written;
+            }
+            entry
+        }
         "command-ended" => {
             // Only a command that was typed in a shell has a duration.
             let Value::Duration(lasted) = record.get("duration")? else {
@@ -350,7 +362,8 @@ impl<'a> Timeline<'a> {
     pub(crate) fn render(&self) -> String {
         let mut lines = Vec::<String>::new();
         let mut day = String::new();
-        let is_repeat = |a: &Entry, b: &Entry| (a.label, &a.text, &a.block) == (b.label, &b.text, &b.block);
+        let is_repeat =
+            |a: &Entry, b: &Entry| (a.label, &a.text, &a.command, &a.block) == (b.label, &b.text, &b.command, &b.block);
         for run in self.entries.chunk_by(is_repeat) {
             let entry = &run[0];
             let own_day = format!("{}, {}:", self.format.date(entry.time), self.format.zone(entry.time));
@@ -372,7 +385,9 @@ impl<'a> Timeline<'a> {
                 ),
                 _ => String::new(),
             };
-            let line = format!("- {} {label}{}{repeats}", self.format.time(entry.time), entry.text);
+            let command = entry.command.as_ref().map(|command| format!(", with {command}"));
+            let (time, text) = (self.format.time(entry.time), &entry.text);
+            let line = format!("- {time} {label}{text}{}{repeats}", command.unwrap_or_default());
             lines.push(line.trim_end().to_owned());
             let block = entry.block.iter().flat_map(|block| block.lines());
             lines.extend(block.map(|line| format!("  {line}")));

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_core::Timestamp;
 use qd_diagnosis::Entity;
 use qd_host_model::{ProcessId, Sample};
 use qd_redact::Redactor;
@@ -35,6 +36,8 @@ pub struct Edit {
     pub services: Vec<String>,
     /// The file.
     pub path: String,
+    /// When the file was written, unless it was removed. A file that was moved into place keeps its earlier time.
+    pub written_at: Option<Timestamp>,
     /// The difference, or the reason why there is none.
     pub diff: Result<Diff, ReadError>,
 }
@@ -230,6 +233,7 @@ impl Tracker {
         Some(Edit {
             services,
             path: path.to_owned(),
+            written_at: stamp.map(Stamp::written_at),
             diff,
         })
     }

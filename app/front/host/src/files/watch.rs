@@ -256,6 +256,7 @@ fn record(edit: &Edit, outlet: &Outlet) -> Option<Record> {
         .field("event", "file-changed")
         .field("service", edit.services.first()?.as_str())
         .field("file", edit.path.as_str())
+        .field("written", edit.written_at)
         .field("diff", diff)
         .body(format!("{} {outcome}", edit.path));
     Some(record.finish())
