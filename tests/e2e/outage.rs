@@ -9,14 +9,15 @@ use serde_json::Value;
 
 use crate::harness::{House, installed, until};
 
-/// Listens, and logs five requests a second. Each line of its input breaks or repairs it.
+/// Listens, and logs five requests a second. Each line of its input breaks or repairs it, and it ends with that input.
 const APP: &str = r#"
 import select, socket, sys, time
 listener, log, is_broken = socket.create_server(("127.0.0.1", 0)), open("app.log", "a", buffering=1), False
 print(flush=True)
 while True:
     if select.select([sys.stdin], [], [], 0.2)[0]:
-        is_broken ^= bool(sys.stdin.readline())
+        sys.stdin.readline() or sys.exit()
+        is_broken = not is_broken
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     log.write(f"{now} ERROR GET /cart 500\n" if is_broken else f"{now} INFO GET /cart 200\n")
 "#;
@@ -27,11 +28,13 @@ const HOOKS: &str = r#"hooks {
 }
 "#;
 
+/// The shell that runs the app. `QD_HOST_SCOPE` covers only the descendants of a process.
 struct App(Child);
 
 impl App {
     fn start(house: &House) -> Self {
-        let mut command = Command::new("python3");
+        let mut command = Command::new("sh");
+        command.args(["-c", "python3 \"$0\"; exit"]);
         command.arg(house.file("checkout.py", APP)).current_dir(house.path());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
@@ -46,7 +49,7 @@ impl App {
 
 impl Drop for App {
     fn drop(&mut self) {
-        let _ = self.0.kill();
+        drop(self.0.stdin.take());
         let _ = self.0.wait();
     }
 }

@@ -32,6 +32,8 @@ const MIN_CHART_HEIGHT: u16 = 4;
 const MAX_CHART_HEIGHT: u16 = 8;
 /// The rows that the lists keep when there are charts.
 const MIN_LISTS_HEIGHT: u16 = 5;
+/// Up to this height, the list of services displaces the charts.
+const LONG_LIST_HEIGHT: u16 = 10;
 /// The rows that a list needs, with its heading.
 const MIN_LIST_HEIGHT: u16 = 3;
 /// Longer lines of text are hard to follow.
@@ -291,14 +293,11 @@ impl HostView {
         let used = height(entries.iter().map(|entry| entry.lines.len()).sum::<usize>() + notes.len());
         let spare = below.saturating_sub(used);
         let services_height = height(service_count(services) + 1);
-        // The services get their rows first. Without charts, the verdict's line has sparklines.
-        let lists_height = services_height.max(MIN_LISTS_HEIGHT);
-        let charts = chart_height(
-            area,
-            spare
-                .saturating_sub(lists_height)
-                .min((spare / 3 + 2).max(MIN_CHART_HEIGHT)),
-        );
+        // The services get their rows first. A long list still leaves the lowest charts.
+        let after_services = spare.saturating_sub(services_height.max(MIN_LISTS_HEIGHT));
+        let beside_long_list = spare.saturating_sub(LONG_LIST_HEIGHT).min(MIN_CHART_HEIGHT);
+        let chart_share = (spare / 3 + 2).max(MIN_CHART_HEIGHT);
+        let charts = chart_height(area, after_services.max(beside_long_list).min(chart_share));
         // Blank rows separate the parts while the lists can spare them.
         let needed = charts.map_or(services_height.max(MIN_LIST_HEIGHT), |rows| {
             rows + services_height.max(MIN_LISTS_HEIGHT - 1)
