@@ -190,8 +190,10 @@ pub(super) fn attribute_requests(links: &mut Vec<Link>, services: &Services, inp
     let behind_server = BTreeSet::from_iter(served.map(|link| link.callee.clone()));
     links.retain(|link| link.caller != NodeKey::Visitors || !behind_server.contains(&link.callee));
 
-    let is_busy =
-        |service: &&Service| !service.listeners.is_empty() && input.rate(service).is_some_and(|rate| rate > 0.0);
+    let is_busy = |service: &&Service| {
+        let may_listen = !service.listeners.is_empty() || input.measured.contains_key(&service.entity);
+        may_listen && input.rate(service).is_some_and(|rate| rate > 0.0)
+    };
     for service in services.iter().filter(is_busy) {
         let own = NodeKey::Service(service.entity.clone());
         let incoming = links.iter().filter(|link| link.callee == own && link.caller != own);

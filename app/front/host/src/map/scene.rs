@@ -193,16 +193,27 @@ impl<'a> SceneBuilder<'a> {
 
     fn survey_request(&self) -> SurveyRequest {
         let is_member = |service: &Service| self.services.iter().any(|member| member.entity == service.entity);
-        let may_call = |service: &Service| {
-            !service.servers.is_empty() || service.entity.kind == EntityKind::Container && service.main().is_some()
-        };
-        let servers = self
+        let has_hidden_ports = self
             .all
             .iter()
-            .filter(|service| may_call(service) && !is_member(service));
+            .any(|service| service.entity.kind == EntityKind::Resource);
+        let may_call = |service: &Service| match service.entity.kind {
+            _ if !service.servers.is_empty() => true,
+            _ if service.processes.is_empty() => false,
+            EntityKind::Container => true,
+            // Without root, a server does not appear to listen.
+            EntityKind::Unit => has_hidden_ports,
+            _ => has_hidden_ports && service.program().is_some_and(qd_catalog::Program::is_service),
+        };
+        let mut servers = Vec::from_iter(
+            self.all
+                .iter()
+                .filter(|service| may_call(service) && !is_member(service)),
+        );
+        servers.sort_by_key(|service| service.servers.is_empty());
         SurveyRequest {
             members: self.services.clone(),
-            bystanders: servers.take(MAX_BYSTANDERS).cloned().collect(),
+            bystanders: servers.into_iter().take(MAX_BYSTANDERS).cloned().collect(),
             missing_name: None,
         }
     }
