@@ -5,11 +5,15 @@ from PIL import Image, ImageColor, ImageDraw, ImageFont
 
 CELL_WIDTH, CELL_HEIGHT = 9, 18
 FOREGROUND, BACKGROUND = "#cdd6f4", "#1e1e2e"
+# The terminal's own colours in the same theme. pyte calls yellow brown.
+ANSI = {"red": "#f38ba8", "green": "#a6e3a1", "brown": "#f9e2af", "blue": "#89b4fa", "magenta": "#f5c2e7", "cyan": "#94e2d5"}
 
 
 def color(name: str, default: str) -> str:
     """Converts pyte's name of a colour, or its six hexadecimal digits."""
     name = name.removeprefix("bright")
+    if name in ANSI:
+        return ANSI[name]
     return default if name == "default" else name if name in ImageColor.colormap else f"#{name}"
 
 

@@ -100,7 +100,7 @@ def demo() -> Iterator[Session]:
     shell(f"chown -R 65534 . && touch qd && mount --bind '{QD}' qd")
     try:
         with terminal_with("setpriv --reuid=65534 --regid=65534 --clear-groups sh") as terminal:
-            press(terminal, "./qd demo", "Enter", shows="(?s)POST /checkout.*order \\d+ is paid|Checkouts fail")
+            press(terminal, "./qd demo", "Enter", shows="(?s)POST /checkout +200.*invoice for order|Checkouts fail")
             yield terminal
     finally:
         shell("umount -l qd")

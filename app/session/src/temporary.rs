@@ -5,8 +5,8 @@ use qd_mux::PaneSpec;
 
 /// The variable by which a client reports that it attaches for the view that it has just opened.
 pub const VIEW_VARIABLE: &str = "QD_VIEW";
-/// The first word of the request that sets the guide of a [`TemporarySession::GuidedConsole`]. One line of text follows,
-/// in which backticks enclose keys. It is no action.
+/// The first word of the request that sets the guide of a [`TemporarySession::GuidedConsole`]. One line of
+/// text follows, in which backticks enclose keys. It is no action.
 pub const GUIDE_REQUEST: &str = "\0guide";
 
 /// The recording of a temporary session is usually in memory.
