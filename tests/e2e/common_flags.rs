@@ -26,6 +26,11 @@ const EXCEPTIONS: &[(&str, &str)] = &[
          kv serve, proxy, vm run, vm demo, vm linux, vm jail, vm restore, vm console",
     ),
     (ALL, "demo"),
+    // They show a change, ask, and make it.
+    (
+        ALL,
+        "manage, manage edit, manage test, manage restart, manage reload, manage revert",
+    ),
     (NO_ROWS, "map"),
     ("--json", "logs view"),
     // They change or check something, and the exit status is their result.
