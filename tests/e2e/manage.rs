@@ -1,4 +1,4 @@
-//! `qd manage` with a server that nothing manages, and that a user's file describes.
+//! `qd manage` with a server that nothing manages, and that has the name of a program in the catalogue.
 
 use std::{
     fs,
@@ -9,14 +9,15 @@ use std::{
 
 use crate::harness::{House, until};
 
-/// Logs two routes ten times a second. `/pay` fails while the configuration has `broken`, which SIGHUP reads again.
+/// Logs two routes ten times a second. `/pay` fails while the configuration has `broken`, which SIGUSR1 reads again.
 const SERVER: &str = r#"
 import signal, socket, sys, time
+open("/proc/self/comm", "w").write("opendkim")
 def load(*_):
     global status
-    status = 502 if "broken" in open(sys.argv[1]).read() else 200
+    status = 502 if "broken" in open(sys.argv[2]).read() else 200
 load()
-signal.signal(signal.SIGHUP, load)
+signal.signal(signal.SIGUSR1, load)
 listener, log = socket.create_server(("127.0.0.1", 0)), open("app.log", "a", buffering=1)
 print(flush=True)
 while True:
@@ -32,20 +33,9 @@ struct Server {
 
 impl Server {
     fn start(house: &House) -> Self {
-        // Other tests must not take this server for theirs.
-        let suffix = house.path().file_name().unwrap().to_string_lossy().replace('.', "");
-        let script = format!("till{suffix}.py");
         let config = house.file("till.ini", "mode = broken\n");
-        let check = house.script("check-till", &format!("! grep -Hn typo {}", config.display()));
-        let description = format!(
-            "program \"till{suffix}\" {{\n script \"{script}\"\n test \"{}\"\n apply \"reload\"\n reload-signal \"HUP\"\n}}\n",
-            check.display()
-        );
-        let programs = house.config_file().with_file_name("programs");
-        fs::create_dir_all(&programs).unwrap();
-        fs::write(programs.join("till.kdl"), description).unwrap();
         let mut command = Command::new("python3");
-        command.arg(house.file(&script, SERVER)).arg(&config);
+        command.arg(house.file("till.py", SERVER)).arg("-x").arg(&config);
         let mut child = command
             .current_dir(house.path())
             .stdout(Stdio::piped())
@@ -71,10 +61,8 @@ impl Drop for Server {
     }
 }
 
-#[test]
-fn nothing_is_changed_without_consent_a_manager_or_a_valid_configuration() {
-    let house = House::new();
-    let server = Server::start(&house);
+/// Nothing is changed without consent, a manager or a valid configuration.
+fn check_refusals(house: &House, server: &Server) {
     let name = server.name();
     assert!(house.fails(&["manage", "reload", &name], 2).contains("pass --yes"));
     let refusal = house.fails(&["manage", "restart", "--yes", &name], 1);
@@ -89,9 +77,13 @@ fn nothing_is_changed_without_consent_a_manager_or_a_valid_configuration() {
 #[test]
 fn an_edit_is_tested_and_applied_and_its_effect_outlives_the_command() {
     let house = House::new();
-    let server = Server::start(&house);
+    // The catalogue's test is `opendkim -n -x FILE`.
+    house.script("bin/opendkim", "! grep -Hn typo \"$3\"");
     let editor = house.script("editor", "echo 'mode = fine' > \"$2\"");
-    let house = house.env("VISUAL", editor.to_str().unwrap());
+    let path = format!("{}/bin:{}", house.path().display(), std::env::var("PATH").unwrap());
+    let house = house.env("VISUAL", editor.to_str().unwrap()).env("PATH", &path);
+    let server = Server::start(&house);
+    check_refusals(&house, &server);
     let term = house.term(&["--layout", "single"], 120, 30);
     term.wait_prompt();
     let file = server.config.display();
@@ -101,7 +93,7 @@ fn an_edit_is_tested_and_applied_and_its_effect_outlives_the_command() {
         server.name()
     ));
     term.wait_text("the configuration is valid");
-    term.wait_text(&format!("kill -s HUP {}", server.child.id()));
+    term.wait_text(&format!("kill -s USR1 {}", server.child.id()));
     term.wait_text("Esc cancel");
     term.send("y");
     term.wait_text("qd keeps watching");
