@@ -1,6 +1,6 @@
 //! Names the model's services for the kit's verbs, as exactly as `qd manage` needs them.
 
-use qd_diagnosis::{Entity, EntityKind, Step};
+use qd_diagnosis::{Detail, Entity, EntityKind, Step};
 use qd_host_model::Finding;
 use qd_kit::{service::ServiceRef, verbs::SelectedService};
 use qd_services::{Service, ServiceFinder};
@@ -74,13 +74,22 @@ pub(crate) fn from_answer(answer: &Answer) -> Option<SelectedService> {
         .iter()
         .find(|found| found.cause.condition.rule == finding.rule)?;
     // The later windows are those of the past or of a cluster.
-    let mut steps = diagnosis
-        .steps()
-        .filter(|step| step.window == 0 && step.is_on_path() && !step.entity.name.contains('/'));
-    let selected = steps.find_map(|step| match step.entity.kind {
-        EntityKind::Program => from_service(&Service::new(Entity::new(EntityKind::Program, step.name()))),
-        _ => from_service(&Service::new(step.entity.clone())),
-    });
+    let mut steps = diagnosis.steps().filter(|step| step.window == 0 && step.is_on_path());
+    let named = |entity: &Entity, name: &str| match entity.kind {
+        _ if entity.name.contains('/') => None,
+        EntityKind::Program => from_service(&Service::new(Entity::new(EntityKind::Program, name))),
+        _ => from_service(&Service::new(entity.clone())),
+    };
+    // A closed port or a full disk is no service, but its hop is the one that should listen or write there.
+    let of_hop = |position: usize| {
+        answer.facts.first()?.facts.iter().find_map(|fact| match &fact.detail {
+            Detail::Hop(hop) if hop.position == position && hop.is_local => {
+                named(&fact.entity, hop.service_name.as_deref().unwrap_or(&fact.entity.name))
+            }
+            _ => None,
+        })
+    };
+    let selected = steps.find_map(|step| named(&step.entity, step.name()).or_else(|| of_hop(step.hop?)));
     Some(with_mention(selected?, finding))
 }
 

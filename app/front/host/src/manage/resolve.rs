@@ -11,7 +11,7 @@ use qd_host_model::{Container, Process, Sample, details::SampleDetails};
 use qd_services::{NameMatch, SelectError, Service, ServiceFinder, Services, main_process, select};
 
 use super::{
-    command::CommandLine,
+    command::{CommandLine, own_uid},
     dialog::{Tone, show},
     manager::Manager,
 };
@@ -75,6 +75,20 @@ impl Machine {
             let parsed = all.iter().filter_map(|inspected| parse_container(inspected, client));
             self.containers.extend(parsed.map(Arc::new));
         }
+    }
+
+    /// Returns the program that one of this user's units runs. The model knows it under its own name.
+    fn user_unit_service(&self, manager: &Manager) -> Option<Service> {
+        let Manager::Unit { name, is_user: true } = manager else {
+            return None;
+        };
+        let (scope, end) = (format!("/user@{}.service/", own_uid()), format!("/{name}"));
+        let is_in_unit = |service: &Service| {
+            let cgroup = service.main().and_then(|main| main.info.cgroup.as_deref());
+            cgroup.is_some_and(|path| path.contains(&scope) && path.ends_with(&end))
+        };
+        let members = self.services().into_iter().filter(is_in_unit);
+        members.min_by_key(|service| service.main().map(|main| main.id.start_ticks))
     }
 
     /// Returns the name of a port's owner, which the session's root view may know although this user does not.
@@ -173,9 +187,11 @@ impl ManagedService {
                     Manager::from_name(&name)
                 };
                 let missing = || Failure::failed(format!("{error}; `qd services` lists those that run"));
+                let manager = manager.ok_or_else(missing)?;
+                let stopped = || Service::new(Entity::new(EntityKind::Program, name.trim_end_matches(".service")));
                 Ok(Self {
-                    manager: manager.ok_or_else(missing)?,
-                    service: Service::new(Entity::new(EntityKind::Program, name.trim_end_matches(".service"))),
+                    service: machine.user_unit_service(&manager).unwrap_or_else(stopped),
+                    manager,
                     machine,
                 })
             }
@@ -200,7 +216,7 @@ impl ManagedService {
     pub(super) fn lasting_name(&self) -> String {
         match &self.manager {
             Manager::Supervised(program) => program.launch.name.clone(),
-            Manager::InitScript(_) | Manager::Unit { is_user: true, .. } => self.name().to_owned(),
+            Manager::InitScript(name) | Manager::Unit { name, .. } => name.clone(),
             _ => exact_name(&self.service),
         }
     }
