@@ -7,7 +7,7 @@ use qd_ui::{Role, width};
 /// The columns of the rule's ends and of the blanks around the two texts.
 const DECORATION_WIDTH: u16 = 9;
 
-/// Draws the row. A summary that starts with the mark of a failure or a warning has that colour.
+/// Draws the row. A summary with the mark of a failure or a warning has that colour.
 pub(crate) fn draw_folded(canvas: &mut Canvas<'_>, row: Rect, title: &str, summary: &str) {
     let rule = canvas.theme.marks().horizontal;
     let columns = |text: &str| u16::try_from(width(text)).unwrap_or(u16::MAX);
@@ -18,10 +18,13 @@ pub(crate) fn draw_folded(canvas: &mut Canvas<'_>, row: Rect, title: &str, summa
     if length == 0 {
         return;
     }
-    let role = match summary.chars().next() {
-        Some('\u{2717}') => Role::TextError,
-        Some('!') => Role::TextWarn,
-        _ => Role::PaneTitle,
+    let has_mark = |mark: &str| summary.split(' ').any(|word| word == mark);
+    let role = if has_mark("\u{2717}") {
+        Role::TextError
+    } else if has_mark("!") {
+        Role::TextWarn
+    } else {
+        Role::PaneTitle
     };
     let padded = Rect::new(row.right() - length - 4, row.y, length + 2, 1);
     canvas.clear(padded);

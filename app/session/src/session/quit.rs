@@ -97,7 +97,7 @@ impl Session {
         let caller = self.model.caller(id).map(Destination::Caller);
         let exit = self.settings.is_temporary().then_some(Destination::Exit);
         let other_tab = (self.followed.is_leader(id) && self.model.tabs().len() > 1).then_some(Destination::OtherTab);
-        caller.or(opener.map(Destination::Opener)).or(other_tab).or(exit)
+        caller.or(opener.map(Destination::Opener)).or(exit).or(other_tab)
     }
 
     /// Returns whether a pane takes no text, so that `q` is free.

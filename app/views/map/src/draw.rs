@@ -101,6 +101,8 @@ impl Drawing<'_> {
         };
         let callee = &self.graph.nodes[callee.node];
         let health = match edge.failure {
+            // It only passes on the failure of a later hop.
+            Some(_) if callee.health == Health::Affected && callee.error_share.is_some() => Health::Affected,
             Some(_) => Health::Failing,
             None if edge.is_assumed => Health::Unknown,
             // Its problem is not one of these calls, or it has just recovered.

@@ -271,7 +271,8 @@ impl<'a> SceneBuilder<'a> {
             .as_ref()
             .is_some_and(|step| step.depth == 0 || step.condition.is_down);
         node.state = if is_cause {
-            service.state()
+            // The rules of stores share a prefix, which says nothing below a store's name.
+            service.state().trim_start_matches("store ").to_owned()
         } else if is_down && service.processes.is_empty() {
             "not running".to_owned()
         } else if is_down {
