@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_frame::{ColorDepth, Frame};
 use qd_kit::{Canvas, Focus};
-use qd_tty::Size;
+use qd_tty::{Rect, Size};
 use qd_ui::{Glyphs, ResolvedTheme, Theme};
 
 use crate::{Direction, Edge, Graph, Headline, Health, Node, ServiceMap, percent};
@@ -160,4 +160,19 @@ fn the_selection_is_visible_at_every_size() {
             }
         }
     }
+}
+
+#[test]
+fn a_draw_for_the_recorder_leaves_the_wanted_rows_alone() {
+    let mut map = map_of(outage());
+    let theme = theme(Glyphs::Unicode);
+    let mut canvas = Canvas {
+        frame: &mut Frame::new(Size::new(160, 45)),
+        theme: &theme,
+    };
+    map.draw(&mut canvas, Rect::new(1, 2, 158, 40), Focus::Focused);
+    // The headline, a blank row, and two callees of two rows each.
+    assert_eq!(map.wanted_rows(), 6);
+    draw(&mut map, 158, 6, &theme);
+    assert_eq!(map.wanted_rows(), 6);
 }

@@ -158,18 +158,16 @@ impl ServiceMap {
 
     /// Draws the headline, and below it the part of the map around the selection.
     pub fn draw(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) {
-        let screen_rows = canvas.frame.size().rows;
+        // The session also draws a hidden pane, on a frame of the pane's own size. That says nothing about the screen.
+        let is_on_screen = area != canvas.frame.area();
+        let screen = if is_on_screen { canvas.frame.size() } else { self.screen };
         let mut top = self.draw_headline(canvas, area);
-        if top > 0 && screen_rows >= MIN_SPACIOUS_ROWS && !self.branches.is_empty() {
+        if top > 0 && screen.rows >= MIN_SPACIOUS_ROWS && !self.branches.is_empty() {
             top += 1;
         }
         let columns = area.w.saturating_sub(2 * MARGIN);
-        let allowed = (screen_rows / SCREEN_SHARE).saturating_sub(top).max(1);
-        let preferred = Layout::fitting(&self.graph, &self.branches, Size::new(columns, allowed));
-        let needed = top.saturating_add(preferred.size.rows.min(allowed));
-        let is_same_screen = std::mem::replace(&mut self.screen, canvas.frame.size()) == canvas.frame.size();
-        if !is_same_screen || !(needed..=needed.saturating_add(MAX_SPARE_ROWS)).contains(&self.wanted_rows) {
-            self.wanted_rows = needed;
+        if is_on_screen {
+            self.choose_rows(screen, top, columns);
         }
 
         let top = top.min(area.h);
@@ -179,6 +177,17 @@ impl ServiceMap {
         if !body.is_empty() && !self.branches.is_empty() {
             self.draw_nodes(canvas, body, focus);
         }
+    }
+
+    fn choose_rows(&mut self, screen: Size, headline_rows: u16, columns: u16) {
+        let allowed = (screen.rows / SCREEN_SHARE).saturating_sub(headline_rows).max(1);
+        let preferred = Layout::fitting(&self.graph, &self.branches, Size::new(columns, allowed));
+        let needed = headline_rows.saturating_add(preferred.size.rows.min(allowed));
+        let is_enough = (needed..=needed.saturating_add(MAX_SPARE_ROWS)).contains(&self.wanted_rows);
+        if screen != self.screen || !is_enough {
+            self.wanted_rows = needed;
+        }
+        self.screen = screen;
     }
 
     /// Returns the rows that the headline needs, of which the area may have fewer.
