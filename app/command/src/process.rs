@@ -72,9 +72,12 @@ impl Drop for RawModeGuard {
     }
 }
 
-/// Names a process that only runs one server, so that `ps` and the model of services can tell it from a session.
+/// Names a server of the demo, so that the model of services can tell it from the others. Elsewhere the process keeps
+/// its name, by which scripts find it.
 ///
 /// Call it on the main thread. `assets/programs/quarterdeck.kdl` lists the names.
 pub fn set_server_name(name: &std::ffi::CStr) {
-    let _unchanged = rustix::thread::set_name(name);
+    if std::env::var_os("QD_HOST_SCOPE").is_some() {
+        let _unchanged = rustix::thread::set_name(name);
+    }
 }
