@@ -31,7 +31,7 @@ pub(crate) fn report(files: &str, page: &str) -> OpenOverlay {
                 block = Some(text.split_at(text.len() - text.trim_start_matches('`').len()));
                 Role::TextDim
             }
-            None if text.starts_with('#') => Role::PaneTitle,
+            None if text.starts_with('#') => Role::PopupTitle,
             _ => Role::Text,
         };
         lines.push(ViewerLine::new(line, role));

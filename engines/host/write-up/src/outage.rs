@@ -119,7 +119,8 @@ pub(crate) fn service_name(step: &Step, origin: Origin) -> String {
 }
 
 fn recorded_id(diagnosis: &Diagnosis, window: &Window) -> Option<String> {
-    window.facts.iter().find_map(|fact| {
+    let mut open = window.facts.iter().filter(|fact| fact.until.is_none());
+    open.find_map(|fact| {
         let Detail::Incident(incident) = &fact.detail else {
             return None;
         };

@@ -276,7 +276,9 @@ impl<'a> Timeline<'a> {
         status: Status,
     ) {
         let mut findings = BTreeMap::<_, Vec<&Episode>>::new();
-        for episode in episodes.filter(|episode| period.contains(&episode.since)) {
+        // The findings of an earlier outage would bury those of this one.
+        let is_own = |episode: &&Episode| period.contains(&episode.since) && Some(episode.since) > outage.previous_end;
+        for episode in episodes.filter(is_own) {
             findings.entry(&episode.id).or_default().push(episode);
         }
         for episodes in findings.values() {
@@ -293,7 +295,7 @@ impl<'a> Timeline<'a> {
             let outage_end = outage.last_harm.before(END_TOLERANCE)..=outage.last_seen.after(END_TOLERANCE);
             let ends_with_outage = status != Status::Running && outage_end.contains(&last.last_held);
             let lasted = last.last_held.since(first.since);
-            let is_brief = lasted <= END_TOLERANCE && first.since > outage.since.after(END_TOLERANCE);
+            let is_brief = lasted <= END_TOLERANCE && distance(first.since, outage.since) > END_TOLERANCE;
             if last.has_ended && is_brief {
                 text = format!("{text}, for {}", duration(lasted));
             } else if last.has_ended && !ends_with_outage {
