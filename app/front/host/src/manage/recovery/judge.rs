@@ -178,7 +178,10 @@ impl Watch {
         if !related.iter().any(|(_, _, was_failing)| *was_failing) {
             others.retain(|(_, _, was_failing)| *was_failing);
             let has_own_requests = related.iter().any(|(_, tally, _)| tally.total > 0);
-            related.extend(others.into_iter().filter(|_| self.had_problem || !has_own_requests));
+            // Failures that end with the change are its effect. Those that go on may be unrelated to a sound service.
+            let has_changed = |tally: &Tally| matches!(tally.evidence, Evidence::Succeeding | Evidence::TooFew);
+            others.retain(|(_, tally, _)| self.had_problem || !has_own_requests || has_changed(tally));
+            related.extend(others);
         }
         related.sort_by_key(|(name, ..)| *name != self.name);
         related
@@ -316,6 +319,21 @@ mod tests {
         assert_eq!(result(&failing, 110).0, None);
         let text = "still failing: 20 of 40 requests to shop fail".to_owned();
         assert_eq!(result(&failing, 113), (Some(Outcome::Failing), text));
+    }
+
+    #[test]
+    fn a_service_that_is_not_known_to_call_counts_only_if_its_failures_end() {
+        let with_own_successes = |mut watch: Watch| {
+            watch.related.clear();
+            let mut own = requests(&[[4, 0]; 10], 0, 0);
+            own.recent.failed_routes.clear();
+            watch.traffic.entry("redis".to_owned()).or_default().add(&[&own], false);
+            result(&watch, 113).1
+        };
+        let ended = with_own_successes(watch(&[[4, 0]; 10], 99, 109));
+        assert_eq!(ended, "recovered: 0 of 40 requests to shop fail");
+        let lasting = with_own_successes(watch(&[[2, 2]; 10], 109, 0));
+        assert_eq!(lasting, "working: 0 of 40 requests fail");
     }
 
     #[test]
