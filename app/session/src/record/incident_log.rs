@@ -69,6 +69,9 @@ pub(super) struct Entry {
     /// When another engine last took it up.
     #[serde(skip)]
     rediscovered_at: Option<Instant>,
+    /// Whether a finding describes it at present.
+    #[serde(skip)]
+    has_finding: bool,
 }
 
 fn add_alias(aliases: &mut Vec<String>, alias: &str) {
@@ -121,6 +124,7 @@ impl Entry {
             .flat_map(|(pane, list)| list.iter().map(move |incident| (*pane, incident)));
         let own = all.filter(|(_, incident)| self.engine_ids.contains(&incident.id));
         let (open, ended): (Vec<_>, Vec<_>) = own.partition(|(_, incident)| incident.ended.is_none());
+        self.has_finding = open.iter().any(|(_, incident)| !incident.summary.is_empty());
         // Of several reports, the one of the same service keeps `go-to-incident` going to the same tab.
         let known_name = self.service.as_ref().map(|(name, _)| name);
         let same_service = open
@@ -158,6 +162,14 @@ impl IncidentLog {
     /// Returns the outages that have not ended, the newest first.
     pub(super) fn open(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().rev().filter(|entry| entry.end.is_none())
+    }
+
+    /// Like [`IncidentLog::open`], without those that have turned out to be an effect of another.
+    pub(super) fn distinct(&self) -> impl Iterator<Item = &Entry> {
+        self.open().filter(|entry| {
+            let explains = |other: &Entry| other.has_finding && other.keys.iter().any(|key| entry.keys.contains(key));
+            entry.has_finding || !self.open().any(explains)
+        })
     }
 
     /// Returns when an unreported outage is given up.
@@ -293,6 +305,17 @@ mod tests {
             Vec::from_iter(services.map(|(name, _)| name)),
             ["nginx", "shop", "redis"]
         );
+    }
+
+    #[test]
+    fn an_outage_that_becomes_an_effect_is_not_counted() {
+        let (mut fixture, mut nginx) = (Fixture::new(), outage("b", "nginx"));
+        let began = [(Transition::Began, "a"), (Transition::Began, "b")];
+        fixture.check(0, &[&[outage("a", "shop"), nginx.clone()]], &began);
+        assert_eq!(fixture.log.distinct().count(), 2);
+        nginx.summary.clear();
+        fixture.check(5, &[&[outage("a", "shop nginx"), nginx]], &[]);
+        assert_eq!(Vec::from_iter(fixture.log.distinct().map(|entry| &entry.id)), ["a"]);
     }
 
     #[test]

@@ -196,7 +196,7 @@ impl Records {
 
     /// Returns the open outages whose panes still exist, the newest first.
     fn shown_incidents<'a>(&'a self, model: &'a Model) -> impl Iterator<Item = &'a Entry> {
-        let open = self.incidents.log.open();
+        let open = self.incidents.log.distinct();
         open.filter(|entry| reporter(entry, model).is_some())
     }
 
