@@ -30,8 +30,10 @@ struct Till(Child);
 impl Till {
     fn start(house: &House) -> Self {
         house.file("ledger.py", LEDGER);
-        let mut command = Command::new("python3");
-        command.arg(house.file("till.py", TILL)).current_dir(house.path());
+        house.file("till.py", TILL);
+        // `QD_HOST_SCOPE` selects the descendants of a process, so the shell must stay.
+        let mut command = Command::new("sh");
+        command.args(["-c", "python3 till.py; exit"]).current_dir(house.path());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
         output.read_line(&mut String::new()).unwrap();
@@ -41,7 +43,7 @@ impl Till {
 
 impl Drop for Till {
     fn drop(&mut self) {
-        let _ = self.0.kill();
+        // This closes its input first.
         let _ = self.0.wait();
     }
 }
