@@ -20,6 +20,7 @@ mod format;
 #[doc(hidden)]
 pub mod internal;
 mod resolve;
+mod route;
 mod rules;
 mod scanner;
 mod settings;
@@ -30,6 +31,7 @@ pub use entry::json::{field_json, value_json};
 pub use error::{Error, Result};
 pub use format::syntax::WrittenTime;
 pub use format::{Extractor, Field, FieldValue, Format, Parsed};
+pub use route::fold_ids;
 pub use rules::{ParserConfig, SourceRule};
 pub use scanner::{ScannedEntry, Scanner};
 pub use stamp::DateOrder;

@@ -18,7 +18,7 @@ use qd_kit::{Column, Detail, Row, Tab, field, format};
 use qd_ui::Role;
 
 use crate::{StoredFlow, rows::FlowItem};
-pub use fold::fold_ids;
+pub use qd_logs_entry::fold_ids;
 
 const MAX_ROWS: usize = 500;
 /// The shortest time between two rankings, so that rows stay in place long enough to be read.

@@ -30,7 +30,7 @@ impl Entry<'_> {
     }
 
     /// Returns a field of the line. Unless the line has such fields, `duration` and `duration_ms` are
-    /// [`Entry::duration`].
+    /// [`Entry::duration`], and `request_id`, `trace_id`, `client` and `route` come from their usual spellings.
     #[inline]
     pub fn value(&self, name: &str) -> Option<TypedValue<'_>> {
         self.own_field(name).or_else(|| self.derived_field(name))
@@ -65,7 +65,7 @@ impl Entry<'_> {
                 let millis = self.duration()?.as_nanos() as f64 / 1e6;
                 Some(TypedValue::inferred(ValueRef::Float(millis)).with_unit(Some(Unit::MILLIS)))
             }
-            _ => None,
+            _ => self.request_field(name),
         }
     }
 
@@ -89,7 +89,7 @@ impl Entry<'_> {
         Some(self.with_unit(name, value).with_text(Some(text)))
     }
 
-    fn typed<'s>(&'s self, field: &'s Field<'_>) -> TypedValue<'s> {
+    pub(super) fn typed<'s>(&'s self, field: &'s Field<'_>) -> TypedValue<'s> {
         let text = field.span.clone().and_then(|span| self.whole.get(span));
         self.with_unit(&field.name, field.value.as_ref()).with_text(text)
     }

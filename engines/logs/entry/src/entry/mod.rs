@@ -3,6 +3,8 @@
 mod duration;
 pub(crate) mod fields;
 pub(crate) mod json;
+mod repeats;
+pub(crate) mod request;
 mod signatures;
 pub(crate) mod units;
 
@@ -35,6 +37,8 @@ pub struct Entry<'a> {
     pub(crate) parsed: OnceCell<Parsed<'a>>,
     /// The message and the lines that continue it.
     pub(crate) message: OnceCell<String>,
+    /// The request's path with its IDs folded.
+    pub(crate) route: OnceCell<Box<str>>,
 }
 
 /// The parts of an [`Entry`] that are known before it is parsed.
@@ -76,6 +80,7 @@ impl<'a> EntryParts<'a> {
             whole: self.whole,
             parsed: OnceCell::new(),
             message: OnceCell::new(),
+            route: OnceCell::new(),
         }
     }
 }
