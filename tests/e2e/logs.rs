@@ -71,7 +71,7 @@ fn lines_are_filtered_searched_and_described() {
     t.wait_text("entry 0 ");
     assert_eq!(shown(&t), 6);
     t.send("\\/svc:nobody\r");
-    t.wait_text("0 of 300 lines pass");
+    t.wait_text("0 of 300 entries pass");
     // A second filter narrows the first, and one key undoes it.
     t.send("/level:error\r");
     t.wait_text("0/300");
@@ -126,7 +126,7 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     t.wait_text("entry 299");
     t.wait_text("VIEW");
     t.send("/level:>=warn");
-    t.wait_text("30 of 300 lines match");
+    t.wait_text("30 of 300 entries match");
     t.wait_text("INPUT");
     // Nothing has changed yet.
     assert!(t.text().contains("INFO"), "{}", t.text());
@@ -134,11 +134,11 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     t.wait_text("30/300");
     t.wait_text("VIEW");
     t.send("/svc:api");
-    t.wait_text("150 of 300 lines match, 30 of 30 remain");
+    t.wait_text("150 of 300 entries match, 30 of 30 remain");
     t.send("\r");
     t.wait_text("30/300");
     t.send("/\x14\"entry 5\"");
-    t.wait_text("11 of 300 lines will be hidden, 29 of 30 remain");
+    t.wait_text("11 of 300 entries will be hidden, 29 of 30 remain");
     t.send("\r");
     t.wait_text("29/300");
     // Each is listed with its own count, and can be switched.
@@ -175,7 +175,7 @@ fn conditions_in_vrl_are_filters() {
     t.send("/vrl: .level == \"error\" && ");
     t.wait_text("syntax error: unexpected end");
     t.send(".svc == \"api\"");
-    t.wait_text("6 of 300 lines match");
+    t.wait_text("6 of 300 entries match");
     t.send("\r");
     t.wait_text("6/300");
     t.send("/vrl: contains(string!(.msg), \"entry 1\")\r");

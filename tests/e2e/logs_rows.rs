@@ -80,7 +80,7 @@ fn an_impossible_comparison_is_explained() {
     let house = House::new().env("TZ", "UTC");
     let t = open(&house);
     t.send("/took:>1\r");
-    t.wait_text("0 of 2 lines pass");
+    t.wait_text("0 of 2 entries pass");
     t.wait_text("unit");
 }
 

@@ -3,7 +3,6 @@
 
 use crate::Entry;
 pub use crate::entry::fields::is_time_or_level;
-pub use crate::entry::request::REQUEST_FIELDS;
 pub use crate::entry::{EntryParts, parse_line};
 pub use crate::format::journald::stated_level;
 pub use crate::format::level::{INFO, LEVELS, Level, UNKNOWN, severity};

@@ -28,6 +28,7 @@ mod stamp;
 
 pub use entry::Entry;
 pub use entry::json::{field_json, value_json};
+pub use entry::request::REQUEST_FIELDS;
 pub use error::{Error, Result};
 pub use format::syntax::WrittenTime;
 pub use format::{Extractor, Field, FieldValue, Format, Parsed};

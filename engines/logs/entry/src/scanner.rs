@@ -198,12 +198,22 @@ impl ScannedEntry<'_> {
             whole: &whole,
             parsed: OnceCell::new(),
             message: OnceCell::new(),
+            route: OnceCell::new(),
         })
     }
 
     /// Returns a field of the entry or of its wrapper, as text.
     pub fn field(&self, name: &str) -> Option<String> {
-        self.read(|entry| Some(entry.value(name)?.lossless().text().into_owned()))
+        // The diagnosis names the spellings that it trusts. A derived `client` may come from a forged header.
+        let is_derivable = !crate::entry::request::REQUEST_FIELDS.contains(&name);
+        self.read(|entry| {
+            let value = if is_derivable {
+                entry.value(name)
+            } else {
+                entry.own_field(name)
+            };
+            Some(value?.lossless().text().into_owned())
+        })
     }
 
     /// Returns the time that the entry's request or statement took, if it has one in a known unit.

@@ -56,6 +56,10 @@ impl Collector<'_> {
             value: self.measure(entry),
         };
         let (query, stats, key) = (self.query, &mut self.stats, &mut self.key);
+        if let Some(messages) = entry.summarized_messages() {
+            stats.repeat_entries += 1;
+            stats.repeated_messages = stats.repeated_messages.saturating_add(messages);
+        }
         key.clear();
         if let Some(time) = entry.time().map(|time| time.0) {
             let local = time.saturating_add(i64::from(query.utc_offset) * SECOND);

@@ -93,6 +93,9 @@ pub struct Stats {
     pub(crate) span: Option<(i64, i64)>,
     /// The number of entries without a time.
     pub(crate) untimed: u64,
+    /// The number of entries like `message repeated 5 times`, and of the messages that they stand for.
+    pub(crate) repeat_entries: u64,
+    pub(crate) repeated_messages: u64,
     /// The number of entries in which the measured field is no quantity.
     pub(crate) unmeasured: u64,
     /// The fields of the query in which any entry has a value.
@@ -126,6 +129,8 @@ impl Stats {
             .flatten()
             .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         self.untimed = self.untimed.saturating_add(other.untimed);
+        self.repeat_entries = self.repeat_entries.saturating_add(other.repeat_entries);
+        self.repeated_messages = self.repeated_messages.saturating_add(other.repeated_messages);
         self.unmeasured = self.unmeasured.saturating_add(other.unmeasured);
         self.seen.extend(other.seen);
         self.pattern_filters.extend(other.pattern_filters);

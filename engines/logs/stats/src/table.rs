@@ -236,8 +236,10 @@ impl<'a> ReportTable<'a> {
             _ => "a plain number",
         };
         let (count, name) = (self.report.unmeasured, self.query.value_name());
-        (count > 0)
-            .then(|| format!("{name} is not {expected} in {count} of the entries, which the percentiles leave out"))
+        let unmeasured = (count > 0)
+            .then(|| format!("{name} is not {expected} in {count} of the entries, which the percentiles leave out"));
+        let messages = unmeasured.into_iter().chain(self.report.repeats.notice());
+        messages.reduce(|first, second| format!("{first}; {second}"))
     }
 
     /// Returns the message for groups that were dropped. The result is then incomplete.

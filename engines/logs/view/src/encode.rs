@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use qd_core::{TypedValue, ValueRef};
+use qd_core::{Timestamp, TypedValue, ValueRef};
 use qd_logs_entry::{Entry, value_json};
 use qd_os::text::{csv_field, escape_line};
 use serde_json::{Value, json};
@@ -22,10 +22,13 @@ struct FieldColumn {
 /// An encoder of entries. With fields, [`ExportFormat::Raw`] has their values between tabs.
 #[derive(Debug)]
 pub struct EntryEncoder {
-    format: ExportFormat,
+    pub(crate) format: ExportFormat,
     has_default_columns: bool,
     fields: Vec<FieldColumn>,
     has_context: bool,
+    has_gaps: bool,
+    /// The time of the last entry that had one.
+    previous_time: Option<Timestamp>,
     count: u64,
 }
 
@@ -37,6 +40,8 @@ impl EntryEncoder {
             has_default_columns: true,
             fields: Vec::new(),
             has_context: false,
+            has_gaps: false,
+            previous_time: None,
             count: 0,
         }
     }
@@ -62,6 +67,13 @@ impl EntryEncoder {
     #[must_use]
     pub fn with_context(mut self) -> Self {
         self.has_context = true;
+        self
+    }
+
+    /// Adds `gap` to JSON: the seconds since the previous entry.
+    #[must_use]
+    pub fn with_gaps(mut self) -> Self {
+        self.has_gaps = true;
         self
     }
 
@@ -125,6 +137,13 @@ impl EntryEncoder {
                 let mut object = self.object(entry, body, values);
                 if self.has_context {
                     object[CONTEXT_COLUMN] = selected.is_context.into();
+                }
+                if self.has_gaps {
+                    let times = entry.time().zip(self.previous_time);
+                    object["gap"] = times
+                        .map(|(time, previous)| time.0.saturating_sub(previous.0) as f64 / 1e9)
+                        .into();
+                    self.previous_time = entry.time().or(self.previous_time);
                 }
                 if is_continuation {
                     object["is_continuation"] = true.into();

@@ -29,7 +29,11 @@ impl View {
             counts.total += index.chunks.iter().flatten().map(|chunk| chunk.entries).sum::<u64>();
         }
         let set = shared.set();
-        counts.passing = if set.open() { counts.total } else { set.masks.matched_entries() };
+        counts.passing = if set.open() {
+            counts.total
+        } else {
+            set.masks.matched_entries()
+        };
         counts
     }
 

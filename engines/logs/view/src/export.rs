@@ -33,15 +33,25 @@ impl View {
     pub fn export_lines(
         &self,
         lines: Vec<Pos>,
-        mut writer: Box<dyn Write + Send>,
+        writer: Box<dyn Write + Send>,
         format: ExportFormat,
     ) -> Result<Job<u64>> {
-        let view = self.clone();
+        self.export_lines_with(lines, writer, EntryEncoder::new(format))
+    }
+
+    /// As [`View::export_lines`], with the encoder's columns.
+    pub fn export_lines_with(
+        &self,
+        lines: Vec<Pos>,
+        mut writer: Box<dyn Write + Send>,
+        mut encoder: EntryEncoder,
+    ) -> Result<Job<u64>> {
+        let (view, format) = (self.clone(), encoder.format);
         self.job(move |shared, cancelled| {
             if format != ExportFormat::Raw {
                 view.wait_for_postponed(cancelled)?;
             }
-            let (mut encoder, mut walk, mut seen) = (EntryEncoder::new(format), EntryWalk::new(shared), HashSet::new());
+            let (mut walk, mut seen) = (EntryWalk::new(shared), HashSet::new());
             let (mut count, mut out) = (0, encoder.header());
             for pos in lines {
                 if cancelled() {
@@ -71,10 +81,14 @@ impl View {
 
     /// Writes all entries that pass the filters, in view order, on a background thread. Yields the number of raw lines,
     /// or of entries.
-    pub fn export(&self, mut writer: Box<dyn Write + Send>, format: ExportFormat) -> Result<Job<u64>> {
-        let view = self.clone();
+    pub fn export(&self, writer: Box<dyn Write + Send>, format: ExportFormat) -> Result<Job<u64>> {
+        self.export_with(writer, EntryEncoder::new(format))
+    }
+
+    /// As [`View::export`], with the encoder's columns.
+    pub fn export_with(&self, mut writer: Box<dyn Write + Send>, mut encoder: EntryEncoder) -> Result<Job<u64>> {
+        let (view, format) = (self.clone(), encoder.format);
         self.job(move |_, cancelled| {
-            let mut encoder = EntryEncoder::new(format);
             let mut out = encoder.header();
             let mut write_if_full = |out: &mut Vec<u8>| {
                 if out.len() > BUFFER_BYTES {

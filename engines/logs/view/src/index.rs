@@ -93,6 +93,7 @@ impl Block {
 pub(crate) struct Chunk {
     pub blocks: Vec<Block>,
     pub lines: u64,
+    pub entries: u64,
     /// The least of the blocks' maxima; `i64::MAX` without times.
     pub ceiling: i64,
     /// The chunk's last time, or the time carried into it.
@@ -133,6 +134,7 @@ impl Chunk {
     pub(crate) fn seal(blocks: Vec<Block>, last: i64) -> Chunk {
         let mut chunk = Chunk {
             lines: blocks.iter().map(|b| u64::from(b.lines)).sum(),
+            entries: blocks.iter().map(Block::entries).sum(),
             ceiling: i64::MAX,
             blocks,
             last,

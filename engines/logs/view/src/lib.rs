@@ -56,6 +56,7 @@ mod compat;
 mod copy;
 mod directory;
 mod encode;
+mod entry_counts;
 mod entry_rows;
 mod entry_walk;
 mod explain;
@@ -80,6 +81,8 @@ mod program;
 mod query;
 mod read_limit;
 pub mod remote;
+mod repeats;
+mod request;
 mod retention;
 mod rotation;
 mod row;
@@ -106,6 +109,7 @@ mod work;
 #[allow(deprecated)]
 pub use compat::{Piece, Stance};
 pub use encode::EntryEncoder;
+pub use entry_counts::EntryCounts;
 pub use entry_rows::{EntryJoiner, EntryRows};
 pub use explain::{TermCount, TermCounts};
 pub use export::ExportFormat;
@@ -117,13 +121,15 @@ pub use marks::{MAX_MARKS, Mark, MarkKey, Marks};
 pub use observed::{FilterProblem, ObservedFilter};
 pub use pretty::{Column, MAX_PRETTY, columns, pretty, relative};
 pub use program::{LogPipe, is_location};
-pub use qd_logs_entry::SourceRule;
 pub use qd_logs_entry::{
     DateOrder, Entry, Error, Extractor, Field, FieldValue, Format, Parsed, Result, ScannedEntry, Scanner, WrittenTime,
     field_json, value_json,
 };
+pub use qd_logs_entry::{REQUEST_FIELDS, SourceRule};
 pub use query::{Aggregate, MAX_GROUPS, Table, group_text};
 pub use read_limit::limit_reads_on_this_thread;
+pub use repeats::RepeatCount;
+pub use request::RequestIds;
 pub use row::{LineNumber, Pos, Predicate, Row, Screen, SharedPredicate, Span};
 pub use sanitize::{Colour, Style, StyledText, TAB, plain, sanitize};
 pub use screen::{Anchor, MAX_ROWS};

@@ -11,7 +11,7 @@ use qd_logs_entry::Entry;
 use qd_logs_entry::internal::{CONTINUES, EntryParts, decode};
 
 use crate::block::Lines;
-use crate::index::Chunk;
+use crate::index::{Block, Chunk};
 use crate::row::SharedPredicate;
 use crate::source::Source;
 
@@ -110,10 +110,19 @@ pub(crate) struct ChunkMask {
     pub of: Arc<Chunk>,
     pub blocks: Vec<Mask>,
     pub count: u64,
+    /// The lines of each block that start an entry. They are known for every block that matches in part.
+    pub heads: Arc<[Option<Mask>]>,
+    /// The number of entries whose first line matches.
+    entries: u64,
 }
 
 impl ChunkMask {
-    pub(crate) fn new(of: &Arc<Chunk>, blocks: Vec<Mask>) -> ChunkMask {
+    pub(crate) fn new(of: &Arc<Chunk>, blocks: Vec<Mask>, heads: Arc<[Option<Mask>]>) -> ChunkMask {
+        let count_entries = |(n, (mask, block)): (usize, (&Mask, &Block))| match (mask, heads.get(n)) {
+            (Mask::Some(_), Some(Some(heads))) => mask.and(heads, block.lines as usize).count(block.entries()),
+            _ => mask.count(block.entries()),
+        };
+        let entries = blocks.iter().zip(&of.blocks).enumerate().map(count_entries).sum();
         let count = blocks
             .iter()
             .zip(&of.blocks)
@@ -123,6 +132,8 @@ impl ChunkMask {
             of: Arc::clone(of),
             blocks,
             count,
+            heads,
+            entries,
         }
     }
 }
@@ -132,6 +143,7 @@ impl ChunkMask {
 pub(crate) struct Masks {
     map: RwLock<HashMap<(u32, u32), Arc<ChunkMask>>>,
     matched: AtomicU64,
+    matched_entries: AtomicU64,
     evaluated: AtomicU64,
 }
 
@@ -144,11 +156,13 @@ impl Masks {
 
     pub(crate) fn put(&self, source: u32, chunk: usize, mask: Arc<ChunkMask>) {
         let (count, lines) = (mask.count, mask.of.lines);
+        self.matched_entries.fetch_add(mask.entries, Ordering::Relaxed);
         let old = self.map.write().insert((source, chunk as u32), mask);
         self.matched.fetch_add(count, Ordering::Relaxed);
         self.evaluated.fetch_add(lines, Ordering::Relaxed);
         if let Some(old) = old {
             self.matched.fetch_sub(old.count, Ordering::Relaxed);
+            self.matched_entries.fetch_sub(old.entries, Ordering::Relaxed);
             self.evaluated.fetch_sub(old.of.lines, Ordering::Relaxed);
         }
     }
@@ -160,6 +174,7 @@ impl Masks {
         for key in gone {
             if let Some(old) = map.remove(&key) {
                 self.matched.fetch_sub(old.count, Ordering::Relaxed);
+                self.matched_entries.fetch_sub(old.entries, Ordering::Relaxed);
                 self.evaluated.fetch_sub(old.of.lines, Ordering::Relaxed);
             }
         }
@@ -168,6 +183,11 @@ impl Masks {
     /// Lines that match, so far.
     pub(crate) fn matched(&self) -> u64 {
         self.matched.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of entries that match so far.
+    pub(crate) fn matched_entries(&self) -> u64 {
+        self.matched_entries.load(Ordering::Relaxed)
     }
 
     /// Lines evaluated so far.
@@ -210,6 +230,15 @@ pub(crate) fn entry<'a>(source: &'a Source, lines: &'a Lines, n: usize, head: &'
 /// Returns the number of leading lines that continue an entry from the previous block.
 pub(crate) fn leading(lines: &Lines) -> usize {
     lines.list.iter().take_while(|line| line.format == CONTINUES).count()
+}
+
+/// Returns the lines of a block that start an entry.
+pub(crate) fn heads(lines: &Lines) -> Mask {
+    let mut bits = vec![0u64; lines.list.len().div_ceil(64)];
+    for (n, line) in lines.list.iter().enumerate() {
+        bits[n / 64] |= u64::from(line.format != CONTINUES) << (n % 64);
+    }
+    Mask::from_bits(bits, lines.list.len())
 }
 
 /// The adjacent blocks, if an entry spans the boundary.

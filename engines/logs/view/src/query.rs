@@ -11,6 +11,7 @@ use qd_logs_entry::{Entry, Result};
 use serde_json::{Map, json};
 
 use crate::filter::FilterSet;
+use crate::repeats::RepeatCount;
 use crate::segment::Segment;
 use crate::stream::Scope;
 use crate::stream::parallel::{Detail, query_threads};
@@ -88,6 +89,7 @@ struct Counter {
     groups: HashMap<Box<[u8]>, Group, foldhash::fast::RandomState>,
     /// The number of entries in groups beyond the limit.
     unlisted: u64,
+    repeats: RepeatCount,
     key: Vec<u8>,
 }
 
@@ -105,6 +107,7 @@ impl Counter {
         let bucket = width
             .zip(entry.time())
             .map(|(width, at)| at.0.div_euclid(width).saturating_mul(width));
+        self.repeats.add(entry);
         self.key.clear();
         if width.is_some() {
             self.key.extend_from_slice(&bucket.unwrap_or(i64::MIN).to_le_bytes());
@@ -135,6 +138,7 @@ impl Counter {
 
     /// Moves the counts of another thread here. A group is either counted whole or not listed.
     fn take_from(&mut self, other: &mut Counter) {
+        self.repeats.merge(std::mem::take(&mut other.repeats));
         for (key, group) in other.groups.drain() {
             if let Some(known) = self.groups.get_mut(&key) {
                 known.count += group.count;
@@ -221,7 +225,8 @@ impl View {
             |n: &usize| !groups.is_empty() && groups.iter().all(|(_, group)| group.values[*n] == Value::Null);
         let warning = (0..what.by.len())
             .find(is_missing)
-            .map(|n| self.describe_missing_field(&what.by[n]));
+            .map(|n| self.describe_missing_field(&what.by[n]))
+            .or_else(|| total.repeats.notice());
         if what.limit > 0 {
             groups.truncate(what.limit);
         }

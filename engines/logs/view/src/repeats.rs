@@ -39,6 +39,9 @@ impl RepeatCount {
             1 => "1 entry counts once, but stands".to_owned(),
             entries => format!("{entries} entries count once each, but stand"),
         };
-        Some(format!("{subject} for {} repeated or suppressed messages", self.messages))
+        Some(format!(
+            "{subject} for {} repeated or suppressed messages",
+            self.messages
+        ))
     }
 }

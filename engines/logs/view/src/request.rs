@@ -75,7 +75,10 @@ impl RequestIds {
     }
 
     /// Calls `search` until it links no further ID, within [`RequestIds::MAX_PASSES`].
-    pub fn complete<E>(&mut self, mut search: impl FnMut(&mut Self) -> Result<(), E>) -> Result<(), E> {
+    pub fn complete<E>(
+        &mut self,
+        mut search: impl FnMut(&mut Self) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
         if self.is_counter() {
             return Ok(());
         }

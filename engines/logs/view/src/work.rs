@@ -183,10 +183,12 @@ fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, i
     };
     match evaluate_chunk(&is_stale, source, chunk, of, index, &open) {
         Ok(Some(found)) => {
-            for (matcher, blocks) in open.iter().zip(found) {
-                matcher
-                    .masks
-                    .put(source.id, chunk, Arc::new(ChunkMask::new(of, blocks)));
+            for (matcher, blocks) in open.iter().zip(found.masks) {
+                matcher.masks.put(
+                    source.id,
+                    chunk,
+                    Arc::new(ChunkMask::new(of, blocks, Arc::clone(&found.heads))),
+                );
             }
         }
         Ok(None) => return false,
@@ -196,7 +198,7 @@ fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, i
             for matcher in &open {
                 matcher
                     .masks
-                    .put(source.id, chunk, Arc::new(ChunkMask::new(of, none())));
+                    .put(source.id, chunk, Arc::new(ChunkMask::new(of, none(), Arc::default())));
             }
         }
     }
@@ -219,8 +221,21 @@ pub(crate) fn combine_chunk(set: &FilterSet, source: &Source, chunk: usize, of: 
                 .unwrap_or(Mask::None)
         })
     });
-    let mask = ChunkMask::new(of, blocks.collect());
+    let known = Vec::from_iter(
+        set.enabled_matchers()
+            .filter_map(|matcher| matcher.masks.get(source.id, chunk, of)),
+    );
+    let heads = (0..of.blocks.len()).map(|n| known.iter().find_map(|mask| mask.heads.get(n)?.clone()));
+    let mask = ChunkMask::new(of, blocks.collect(), heads.collect());
     set.masks.put(source.id, chunk, Arc::new(mask));
+}
+
+/// The result of several matchers for one chunk.
+struct ChunkMatches {
+    /// The mask of each block, for each matcher.
+    masks: Vec<Vec<Mask>>,
+    /// The lines that start an entry, for each block that was read.
+    heads: Arc<[Option<Mask>]>,
 }
 
 fn evaluate_chunk(
@@ -230,7 +245,8 @@ fn evaluate_chunk(
     of: &Arc<Chunk>,
     index: &Index,
     matchers: &[&Arc<Matcher>],
-) -> Result<Option<Vec<Vec<Mask>>>> {
+) -> Result<Option<ChunkMatches>> {
+    let mut heads = Vec::with_capacity(of.blocks.len());
     let mut found: Vec<Vec<Mask>> = vec![Vec::with_capacity(of.blocks.len()); matchers.len()];
     // This block and its neighbours, as far as they were read.
     let mut near: Vec<(u64, Lines)> = Vec::new();
@@ -256,6 +272,7 @@ fn evaluate_chunk(
             before: number.checked_sub(1).and_then(read),
             after: read(number + 1),
         };
+        heads.push(read(number).map(|lines| resize_mask(crate::mask::heads(lines), lines, block.lines)));
         for ((matcher, answer), list) in matchers.iter().zip(answers).zip(&mut found) {
             list.push(match (answer, read(number)) {
                 (Some(mask), _) => mask,
@@ -267,7 +284,10 @@ fn evaluate_chunk(
             return Ok(None);
         }
     }
-    Ok(Some(found))
+    Ok(Some(ChunkMatches {
+        masks: found,
+        heads: heads.into(),
+    }))
 }
 
 /// Whether the last entry of a block may extend into the next block.

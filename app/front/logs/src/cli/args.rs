@@ -16,6 +16,8 @@ pub(crate) enum LogsCommand {
     View(ViewArgs),
     /// Filter, count and query log files, and print the result
     Query(QueryArgs),
+    /// Print the entries of one request from several logs, with the gaps between them
+    Request(super::request::RequestArgs),
     /// Show counts, rates and percentiles of log entries by field, pattern or time
     Stats(super::stats::StatsArgs),
     /// List the fields of log entries, with their types and usual values

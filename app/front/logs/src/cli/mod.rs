@@ -14,6 +14,7 @@ mod printer;
 mod progress;
 mod query;
 mod readable;
+mod request;
 mod show;
 mod show_args;
 mod stats;
@@ -44,6 +45,7 @@ impl qd_command::Command for ViewerCommands {
             LogsCommand::View(a) => view::run(cli, &a),
             LogsCommand::Query(a) if a.compare => compare::run(cli, &a.input, &a.reading, a.output, a.limit),
             LogsCommand::Query(a) => query::run(cli, &a),
+            LogsCommand::Request(a) => request::run(cli, &a),
             LogsCommand::Stats(a) => stats::run(cli, &a),
             LogsCommand::Fields(a) => fields::run(cli, &a),
             LogsCommand::Patterns(a) => patterns::run(cli, &a),

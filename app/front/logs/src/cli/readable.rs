@@ -1,13 +1,15 @@
 //! Prints entries on a terminal in the pane's readable layout.
 
+use std::io::IsTerminal;
+
 use jiff::civil::Date;
 use qd_command::Cli;
-use qd_core::Severity;
+use qd_core::{Severity, Timestamp};
 use qd_logs_view::{EntryRows, Pattern, Span};
 use unicode_width::UnicodeWidthStr;
 
 use crate::layout::{
-    Content, DateStyle, Gutter, Printable, Text, Tone, filter_patterns, source_color, source_labels, wrap,
+    Content, DateStyle, Gutter, Printable, Text, TimeColumn, Tone, filter_patterns, source_color, source_labels, wrap,
 };
 
 /// A narrower terminal, or one without a size, wraps the rows itself.
@@ -22,6 +24,8 @@ pub(super) struct ReadablePrinter {
     has_colors: bool,
     /// The date of the last entry that had one.
     date: Option<Date>,
+    /// The time of the last entry that had one.
+    previous_time: Option<Timestamp>,
 }
 
 impl ReadablePrinter {
@@ -36,12 +40,21 @@ impl ReadablePrinter {
             highlights,
             has_colors: variable("NO_COLOR").is_empty() && variable("TERM") != "dumb",
             date: None,
+            previous_time: None,
         };
         if cli.ascii {
             printer.gutter.ellipsis = "~";
         }
         printer.label_sources();
         printer
+    }
+
+    /// Adds the time since the previous entry. These rows also go to pipes, without colours.
+    pub(super) fn with_gaps(mut self) -> Self {
+        self.gutter.has_gaps = true;
+        self.gutter.time = TimeColumn::Precise;
+        self.has_colors &= std::io::stdout().is_terminal();
+        self
     }
 
     /// Appends an entry, after a line with its date if that has changed. `source` may be one that has appeared since.
@@ -59,6 +72,8 @@ impl ReadablePrinter {
             if row.cut {
                 content.text.push(" cut", Tone::Level(Severity::Warn));
             }
+            content.previous_time = self.previous_time;
+            self.previous_time = content.time.or(self.previous_time);
             self.gutter.fit(&content);
             // Printed rows cannot make room for the level of a later one.
             self.gutter.has_levels |= content.time.is_some();

@@ -34,7 +34,10 @@ pub(crate) fn run(cli: &Cli, args: &RequestArgs) -> Result<(), Failure> {
     selection.needs_numbers = args.json;
     let input = Input::open(cli, &args.input, &args.reading)?;
     let view = &input.view;
-    let complete = || view.complete_request(RequestIds::new(args.id.clone())).and_then(Job::wait);
+    let complete = || {
+        view.complete_request(RequestIds::new(args.id.clone()))
+            .and_then(Job::wait)
+    };
     let request = with_progress(view, complete).map_err(Failure::failed)?;
     let filter = request.filter();
     let predicate = qd_logs_view::language(&filter, &qd_kit::now()).map_err(Failure::usage)?;

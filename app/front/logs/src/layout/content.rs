@@ -60,6 +60,8 @@ const MAX_COMPARED_BYTES: usize = 1024;
 pub(crate) struct Content {
     /// The line's own time, never that of an earlier line.
     pub(crate) time: Option<Timestamp>,
+    /// The time of the entry before it, if gaps are shown.
+    pub(crate) previous_time: Option<Timestamp>,
     pub(crate) has_date: bool,
     pub(crate) level: Option<Severity>,
     pub(crate) continues: bool,
@@ -78,6 +80,7 @@ impl Content {
     fn new(row: &Row, header: Header, text: Text) -> Self {
         Self {
             time: row.time.filter(|_| header.time.is_some() || row.record().is_some()),
+            previous_time: None,
             has_date: header.time.is_none_or(|time| time.has_date()),
             level: header.level,
             continues: row.continues,

@@ -1,4 +1,4 @@
-//! The aligned columns before a message: time, level and source.
+//! The aligned columns before a message: time, gap, level and source.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,6 +17,7 @@ const MIN_MESSAGE_WIDTH: usize = 44;
 const NARROW_INDENT: usize = 2;
 const MAX_LABEL_WIDTH: usize = 32;
 const RELATIVE_WIDTH: usize = 10;
+const GAP_WIDTH: usize = 7;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum DateStyle {
@@ -50,6 +51,8 @@ pub(crate) struct Gutter {
     /// Whether levels are letters at any width.
     pub(crate) is_compact: bool,
     pub(crate) has_levels: bool,
+    /// Whether each entry has the time since the one before it.
+    pub(crate) has_gaps: bool,
     has_times: bool,
     has_fractions: bool,
     widest_label: usize,
@@ -65,6 +68,7 @@ impl Default for Gutter {
             ellipsis: "\u{2026}",
             is_compact: false,
             has_levels: false,
+            has_gaps: false,
             has_times: false,
             has_fractions: false,
             widest_label: 0,
@@ -97,8 +101,8 @@ impl Gutter {
         self.time == TimeColumn::Precise || self.has_fractions && self.row_width >= MIN_WIDTH_FOR_MILLIS
     }
 
-    /// Returns the widths of the time, the level and the source.
-    fn widths(&self) -> [usize; 3] {
+    /// Returns the widths of the time, the gap, the level and the source.
+    fn widths(&self) -> [usize; 4] {
         let clock = "00:00:00".len() + if self.has_millis() { ".000".len() } else { 0 };
         let time = match (self.time, self.date) {
             _ if !self.has_times => 0,
@@ -112,8 +116,9 @@ impl Gutter {
         let level = usize::from(self.has_levels) * if has_words { "ERROR".len() } else { 1 };
         let label = self.widest_label.min(self.row_width / 4).min(MAX_LABEL_WIDTH);
         // A tiny pane keeps a third of its width for the message.
-        let has_room = time + level + label + 3 <= self.row_width - self.row_width / 3;
-        [if has_room { time } else { 0 }, level, label]
+        let gap = if self.has_gaps && self.has_times { GAP_WIDTH } else { 0 };
+        let has_room = time + gap + level + label + 3 <= self.row_width - self.row_width / 3;
+        [if has_room { time } else { 0 }, gap, level, label]
     }
 
     /// Returns the column at which messages start.
@@ -152,10 +157,17 @@ impl Gutter {
         if content.continues {
             return Text::new(&" ".repeat(self.hanging_indent().min(self.width())));
         }
-        let ([time_width, level_width, label_width], mut text) = (self.widths(), Text::default());
+        let ([time_width, gap_width, level_width, label_width], mut text) = (self.widths(), Text::default());
         if time_width > 0 {
             let time = self.time_text(content).unwrap_or_default();
             text.push(&format!("{time:>time_width$} "), Tone::Dim);
+        }
+        if gap_width > 0 {
+            let times = content.time.zip(content.previous_time);
+            let gap = times
+                .map(|(time, previous)| qd_logs_view::relative(time, previous))
+                .unwrap_or_default();
+            text.push(&format!("{gap:>gap_width$} "), Tone::Normal);
         }
         if level_width > 0 {
             let name = content.level.map_or("", Severity::name).to_ascii_uppercase();

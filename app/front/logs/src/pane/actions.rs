@@ -31,6 +31,7 @@ pub(super) enum Action {
     RepeatJump,
     History(Direction),
     FilterByField,
+    ShowRequest,
     InvertFilter,
     ClearLast,
     ShiftLevel(isize),
@@ -212,6 +213,12 @@ impl LogView {
             spec("s", "open a shell at the log's location", Action::Shell),
             super::fields::compare_action(&snapshot),
             own(on_line("d, Enter", "describe the entry", Action::Describe(0))).hint("describe"),
+            own(on_line(
+                "R",
+                "show the entry's request in all open logs",
+                Action::ShowRequest,
+            ))
+            .hint("request"),
             on_line("p", "preview the entry, pretty-printed", Action::Describe(1)),
             spec("f", "follow new lines, or pause", Action::ToggleFollow).hint(follow_hint),
             spec("v", "show raw lines or readable rows", Action::ToggleRaw).hint(raw_hint),
@@ -280,6 +287,7 @@ impl LogView {
             Action::RepeatJump => self.jump(self.nav.last_jump.ok_or("no jump to repeat; try g e, n or '")?, cx)?,
             Action::History(direction) => self.travel(direction)?,
             Action::FilterByField => self.filter_by_field(cx)?,
+            Action::ShowRequest => self.find_request()?,
             Action::InvertFilter => self.invert_filter(cx)?,
             Action::ClearLast => self.clear_last(cx)?,
             Action::ShiftLevel(step) => {

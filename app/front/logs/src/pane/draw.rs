@@ -213,7 +213,7 @@ impl LogView {
 
     fn empty_message(&mut self, screen: &Screen, cx: &mut Context) -> String {
         let snapshot = self.snapshot();
-        let lines = grouped(snapshot.lines);
+        let entries = grouped(self.logs.entry_counts().total);
         let exits = Vec::from_iter(snapshot.sources.iter().filter_map(exit_message));
         match snapshot.lines {
             0 if self.locations.is_empty()
@@ -227,7 +227,7 @@ impl LogView {
             0 if self.locations.is_empty() => "No readable system log. o opens a file.".to_owned(),
             _ if snapshot.sources.is_empty() => "No log is open. o opens one, r reopens the previous ones.".to_owned(),
             1.. if self.logs.has_postponed_lines() => {
-                format!("0 of the last {lines} lines pass the filters, and {UNREAD_NOTICE}.")
+                format!("0 of the last {entries} entries pass the filters, and {UNREAD_NOTICE}.")
             }
             _ if !snapshot.indexed => format!("Indexing: {:.0}% done.", snapshot.progress * 100.0),
             0 if exits.is_empty() => {
@@ -240,7 +240,7 @@ impl LogView {
                 let enabled = snapshot.filters.iter().filter(|filter| filter.enabled);
                 let scanned = enabled.map(|filter| filter.evaluated).min().unwrap_or(0);
                 let percent = scanned as f64 * 100.0 / total as f64;
-                format!("No matches so far: {percent:.0}% of {lines} lines scanned.")
+                format!("No matches so far: {percent:.0}% of {entries} entries scanned.")
             }
             _ => {
                 let problems = self.logs.filter_problems();
@@ -250,7 +250,9 @@ impl LogView {
                 } else {
                     String::new()
                 };
-                format!("0 of {lines} lines pass the filters. Esc clears the last one, F lists them.{problems}{terms}")
+                format!(
+                    "0 of {entries} entries pass the filters. Esc clears the last one, F lists them.{problems}{terms}"
+                )
             }
         }
     }

@@ -58,6 +58,17 @@ fn field_type(value: TypedValue<'_>) -> Option<FieldType> {
     })
 }
 
+/// Calls `each` for the derived fields of the entry's request, which [`Entry::each_field`] does not list.
+fn each_request_field(entry: &Entry<'_>, each: &mut dyn FnMut(&str, TypedValue<'_>)) {
+    for name in qd_logs_view::REQUEST_FIELDS {
+        if entry.parsed().get(name).is_none()
+            && let Some(value) = entry.value(name)
+        {
+            each(name, value);
+        }
+    }
+}
+
 impl LogView {
     /// Returns the first line of a line's entry, if it is within reach.
     pub(super) fn entry_start(&self, row: &Row) -> Option<Row> {
@@ -108,11 +119,22 @@ impl LogView {
         fields
     }
 
+    /// Returns the entry's fields, and then those that are derived for its request.
+    pub(super) fn filterable_fields(&self, row: &Row) -> Vec<EntryField> {
+        let mut fields = self.entry_fields(row);
+        self.read_entry(row, |entry| {
+            each_request_field(entry, &mut |name, value| {
+                fields.push(EntryField::new(entry, name, value))
+            });
+        });
+        fields
+    }
+
     /// Returns the fields of the entries in these lines, the most frequent first.
     pub(super) fn sampled_fields(&self, rows: &[Row]) -> Vec<SampledField> {
         let (mut fields, mut indexes) = (Vec::<SampledField>::new(), HashMap::<String, usize>::new());
         self.each_entry_in(rows, &mut |_, entry| {
-            entry.each_field(&mut |name, value| {
+            let mut add = |name: &str, value: TypedValue<'_>| {
                 let kind = field_type(value);
                 if let Some(field) = indexes.get(name).map(|index| &mut fields[*index]) {
                     field.entries += 1;
@@ -128,7 +150,9 @@ impl LogView {
                         entries: 1,
                     });
                 }
-            });
+            };
+            entry.each_field(&mut |name, value| add(name, value));
+            each_request_field(entry, &mut add);
         });
         fields.sort_by_key(|field| Reverse(field.entries));
         fields

@@ -17,7 +17,9 @@ use qd_kit::{
     files::write_with_timeout,
     format::{grouped, plural},
 };
-use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pos, SourceState, SqlLimits, Table, Target, plain};
+use qd_logs_view::{
+    Anchor, EntryEncoder, Error, ExportFormat, Job, Pos, RequestIds, SourceState, SqlLimits, Table, Target, plain,
+};
 use qd_os::remote::RemoteMount;
 
 use super::{
@@ -90,6 +92,7 @@ pub(super) enum RunningJob {
     },
     Copy(Job<u64>, ClipboardBuffer),
     Sql(Arc<SqlQuery>),
+    Request(Job<RequestIds>),
     /// Waits for a source's index, which line numbers need.
     GoToLine {
         source: u32,
@@ -103,6 +106,7 @@ impl Drop for RunningJob {
             Self::Sql(query) => query.is_cancelled.store(true, Ordering::Relaxed),
             Self::Find { job, .. } => job.cancel(),
             Self::Export { job, .. } | Self::Copy(job, _) => job.cancel(),
+            Self::Request(job) => job.cancel(),
             Self::GoToLine { .. } => {}
         }
     }
@@ -117,6 +121,7 @@ impl RunningJob {
             Self::Find { jump, .. } => format!("searching for the previous {}", jump.noun()),
             Self::Export { path, .. } => format!("writing {}", path.display()),
             Self::Copy(..) => "copying".to_owned(),
+            Self::Request(_) => "searching for the request".to_owned(),
             Self::Sql(_) => "running the query".to_owned(),
             Self::GoToLine { number, .. } => format!("indexing up to line {}", grouped(*number)),
         }
@@ -315,6 +320,7 @@ impl LogView {
                 cx.info(format!("{} copied", plural(lines, "line")));
             }
             RunningJob::Sql(query) if let Some(result) = query.take_result() => self.panels.show_results(result?, cx),
+            RunningJob::Request(job) if let Some(result) = job.poll() => self.show_request(&result?, cx)?,
             RunningJob::GoToLine { source, number } => self.go_to_line(*source, *number)?,
             _ => self.job = Some(running),
         }
@@ -337,13 +343,17 @@ impl LogView {
         Ok(())
     }
 
-    /// Writes the marked lines, or else all that pass the filters.
+    /// Writes the marked lines, or else all that pass the filters. CSV also has the chosen columns.
     fn export(&self, writer: Box<dyn Write + Send>, format: ExportFormat) -> qd_logs_view::Result<Job<u64>> {
+        let mut encoder = EntryEncoder::new(format);
+        if format == ExportFormat::Csv {
+            encoder = encoder.with_extra_fields(self.layout.columns.iter().map(|column| column.name.clone()).collect());
+        }
         if self.marked.lines.is_empty() {
-            return self.logs.export(writer, format);
+            return self.logs.export_with(writer, encoder);
         }
         self.logs
-            .export_lines(self.target_rows().iter().map(|row| row.pos).collect(), writer, format)
+            .export_lines_with(self.target_rows().iter().map(|row| row.pos).collect(), writer, encoder)
     }
 
     pub(super) fn start_copy(&mut self, format: ExportFormat) -> Fallible {

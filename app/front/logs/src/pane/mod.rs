@@ -31,6 +31,7 @@ mod pod_runs;
 mod prompt;
 mod publish;
 mod replay;
+mod request;
 mod root;
 mod row_cache;
 mod saved_views;
@@ -139,6 +140,7 @@ struct LogView {
     time_cursor: Option<Timestamp>,
     layout: view_state::LineLayout,
     search: Option<view_state::Search>,
+    request: Option<request::ShownRequest>,
     undo: view_state::UndoHistory,
     marked: selection::MarkedLines,
     marks: marks::MarkStore,
@@ -233,6 +235,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         time_cursor: context.time.get(),
         layout: Default::default(),
         search: None,
+        request: None,
         undo: Default::default(),
         marked: Default::default(),
         marks: Default::default(),

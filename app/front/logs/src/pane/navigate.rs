@@ -2,7 +2,7 @@
 
 use qd_core::Timestamp;
 use qd_kit::Scroll;
-use qd_logs_view::{Anchor, Pos, Row, Screen, Snapshot};
+use qd_logs_view::{Anchor, Pos, Row, Screen};
 
 use super::{Fallible, LogView, actions::Direction, jobs::Jump};
 
@@ -14,14 +14,14 @@ const SAMPLE_LINES: usize = 150;
 pub(super) struct Navigation {
     pub(super) cursor: Option<Pos>,
     /// The index of the selected line among the visible ones.
-    cursor_row: usize,
+    pub(super) cursor_row: usize,
     /// The number of rows for lines.
     pub(super) height: u16,
     /// The number of columns that are scrolled out of view.
     pub(super) left_column: usize,
     pub(super) is_following: bool,
-    /// The line count when follow mode was left. Later lines count as new.
-    pub(super) lines_at_pause: u64,
+    /// The number of entries when follow mode was left. Later ones count as new.
+    pub(super) entries_at_pause: u64,
     /// Whether the first indexing of all sources has finished. No line is new before that.
     pub(super) is_indexed: bool,
     /// The line count when a replayed pane last moved to the time cursor by itself.
@@ -42,9 +42,10 @@ impl Navigation {
         }
     }
 
-    pub(super) fn track_indexing(&mut self, snapshot: &Snapshot) {
+    pub(super) fn track_indexing(&mut self, logs: &super::Logs) {
         if !self.is_indexed {
-            (self.lines_at_pause, self.is_indexed) = (snapshot.lines, snapshot.indexed);
+            self.is_indexed = logs.snapshot().indexed;
+            self.entries_at_pause = logs.entry_counts().total;
         }
     }
 
@@ -148,7 +149,7 @@ impl LogView {
 
     pub(super) fn pause(&mut self) {
         if std::mem::take(&mut self.nav.is_following) {
-            self.nav.lines_at_pause = self.snapshot().lines;
+            self.nav.entries_at_pause = self.logs.entry_counts().total;
         }
     }
 

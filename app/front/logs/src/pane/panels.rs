@@ -154,16 +154,22 @@ pub(super) fn empty_text(tab: usize) -> &'static str {
     }
 }
 
-fn filter_row(filter: &FilterState) -> Row<Item> {
+fn filter_row(filter: &FilterState, logs: &qd_logs_view::View) -> Row<Item> {
     let (verb, effect) = match filter.kind {
         FilterKind::In => ("show", "pass"),
         FilterKind::Out => ("hide", "are hidden"),
     };
     let (id, is_enabled) = (filter.id, filter.enabled);
-    let (matched, evaluated) = (grouped(filter.matched), grouped(filter.evaluated));
+    let matched = grouped(logs.matched_entries(id).unwrap_or(0));
+    let total = grouped(logs.entry_counts().total);
+    let progress = if filter.evaluated < logs.snapshot().lines {
+        " so far"
+    } else {
+        ""
+    };
     Row::new(id.to_string(), Item::Filter { id, is_enabled })
         .text(format!("{verb}  {}", plain(&filter.text)))
-        .text(format!("{matched} of {evaluated} {effect}"))
+        .text(format!("{matched} of {total} {effect}{progress}"))
         .text(if filter.enabled { "on" } else { "off" })
         .role(if filter.enabled { Role::Text } else { Role::TextDim })
 }
@@ -242,7 +248,12 @@ impl LogView {
                 .fold(row, |row, value| row.cell(plain(&value.to_string()), value.clone()))
         };
         match tab {
-            FILTERS => self.snapshot().filters.iter().map(filter_row).collect(),
+            FILTERS => self
+                .snapshot()
+                .filters
+                .iter()
+                .map(|filter| filter_row(filter, &self.logs))
+                .collect(),
             SOURCES => self.snapshot().sources.iter().map(source).collect(),
             FIELDS => self.panels.fields.iter().enumerate().map(field).collect(),
             COLUMNS => self.panels.columns.iter().map(column).collect(),
@@ -308,7 +319,7 @@ impl LogView {
             let field = field.ok_or("this line does not have that field")?;
             return self.add_filter(FilterKind::In, &field.term.ok_or(NO_TERM)?);
         }
-        self.panels.fields = Some(self.entry_fields(&row))
+        self.panels.fields = Some(self.filterable_fields(&row))
             .filter(|fields| !fields.is_empty())
             .ok_or("this line has no fields")?;
         cx.show_tab(FIELDS);

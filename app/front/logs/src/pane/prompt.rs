@@ -7,7 +7,7 @@ use qd_core::{
     filter::{self, FieldType},
 };
 use qd_kit::{Choice, InputError, Prompt, format::grouped, now};
-use qd_logs_view::{FilterKind, Row, SharedPredicate, Snapshot, plain, schema};
+use qd_logs_view::{EntryCounts, FilterKind, Row, SharedPredicate, Snapshot, plain, schema};
 use qd_tty::{Key, KeyEvent, Mods};
 
 use super::{
@@ -138,18 +138,22 @@ impl FilterInput {
     }
 
     /// Returns the preview's counts and any warning, or else the syntax help.
-    pub(super) fn help(&self, mode: FilterMode, snapshot: &Snapshot) -> String {
+    pub(super) fn help(&self, mode: FilterMode, snapshot: &Snapshot, entries: &EntryCounts) -> String {
         let Some(preview) = snapshot.preview.as_ref().filter(|it| Some(it.id) == self.preview) else {
             let (_, syntax) = Input::Filter(mode).label_and_help();
             return self.warning.as_deref().unwrap_or(syntax).to_owned();
         };
-        let (matched, lines) = (grouped(preview.matched), grouped(snapshot.lines));
-        let remaining = format!("{} of {} remain", grouped(preview.rows), grouped(snapshot.rows));
+        let (matched, total) = (grouped(entries.preview_matched), grouped(entries.total));
+        let remaining = format!(
+            "{} of {} remain",
+            grouped(entries.preview_passing),
+            grouped(entries.passing)
+        );
         let is_filtered = snapshot.level.is_some() || snapshot.filters.iter().any(|filter| filter.enabled);
         let mut text = match mode {
-            FilterMode::Show if is_filtered => format!("{matched} of {lines} lines match, {remaining}"),
-            FilterMode::Show => format!("{matched} of {lines} lines match"),
-            FilterMode::Hide => format!("{matched} of {lines} lines will be hidden, {remaining}"),
+            FilterMode::Show if is_filtered => format!("{matched} of {total} entries match, {remaining}"),
+            FilterMode::Show => format!("{matched} of {total} entries match"),
+            FilterMode::Hide => format!("{matched} of {total} entries will be hidden, {remaining}"),
             FilterMode::Find => format!("{} lines match", grouped(preview.rows)),
         };
         if !preview.done {

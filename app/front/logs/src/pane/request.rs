@@ -40,7 +40,11 @@ impl LogView {
             filter,
             before,
         });
-        cx.info(request.warning().unwrap_or("one request in all open logs; Esc goes back"));
+        cx.info(
+            request
+                .warning()
+                .unwrap_or("one request in all open logs; Esc goes back"),
+        );
         Ok(())
     }
 
@@ -52,7 +56,8 @@ impl LogView {
     /// Restores the filters from before the request, unless others were added since. Returns whether it did.
     pub(super) fn leave_request(&mut self) -> bool {
         let filter = self.filter_text();
-        let is_alone = |request: &mut ShownRequest| filter == request.filter || filter == format!("({})", request.filter);
+        let is_alone =
+            |request: &mut ShownRequest| filter == request.filter || filter == format!("({})", request.filter);
         let Some(request) = self.request.take_if(is_alone) else {
             return false;
         };

@@ -47,6 +47,7 @@ impl LogView {
         self.label_sources(&snapshot);
         self.compile_highlights(&snapshot);
         self.arrange_lines(&screen.rows);
+        self.arrange_gaps(screen, &snapshot);
         let (cache, is_raw) = (&mut self.row_cache, self.layout.is_raw);
         for line in &cache.lines {
             cache.gutter.fit(&line.content);

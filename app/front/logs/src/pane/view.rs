@@ -59,7 +59,7 @@ impl View for LogView {
             all if self.locations.len() == 1 => format!("{} \u{b7} {} logs", self.locations.concat(), all.len()),
             [first, rest @ ..] => format!("{} and {} more", self.display_name(first.id), rest.len()),
         };
-        let filter = match self.filter_text().as_str() {
+        let filter = match self.filter_label().as_str() {
             "" => String::new(),
             text => format!("  [{text}]"),
         };
@@ -101,7 +101,7 @@ impl View for LogView {
             self.logs.index_all();
         }
         if !self.logs.has_postponed_lines() {
-            self.nav.track_indexing(&self.logs.snapshot());
+            self.nav.track_indexing(&self.logs);
         }
         // A replay's lines are indexed after its cursor has been set.
         if self.is_replayed && self.nav.track_replay(self.logs.snapshot().lines) {
@@ -146,6 +146,9 @@ impl View for LogView {
             return self.leave_values(cx);
         }
         if self.histogram.take().is_some() || self.marked.clear() || std::mem::take(&mut self.nav.left_column) > 0 {
+            return true;
+        }
+        if self.search.is_none() && self.leave_request() {
             return true;
         }
         let before = self.snapshot();
@@ -230,9 +233,10 @@ impl View for LogView {
         let is_filtered = snapshot.filters.iter().any(|filter| filter.enabled) || snapshot.level.is_some();
         let has_postponed_lines = self.logs.has_postponed_lines();
         let is_tail = has_postponed_lines || self.logs.has_cut_journal();
-        let total = grouped(snapshot.lines);
+        let entries = self.logs.entry_counts();
+        let total = grouped(entries.total);
         let mut parts = vec![if is_filtered {
-            format!("{}/{total}", grouped(snapshot.rows))
+            format!("{}/{total}", grouped(entries.passing))
         } else {
             total
         }];
@@ -258,7 +262,7 @@ impl View for LogView {
                 return parts.join(" ");
             }
         }
-        parts.push(match snapshot.lines.saturating_sub(self.nav.lines_at_pause) {
+        parts.push(match entries.total.saturating_sub(self.nav.entries_at_pause) {
             _ if self.nav.is_following => "\u{25cf}follow".to_owned(),
             0 => "paused".to_owned(),
             new => format!("paused, {} new", grouped(new)),
@@ -350,7 +354,10 @@ impl View for LogView {
         let Action::Prompt(Input::Filter(mode)) = action else {
             return None;
         };
-        Some(self.filter_input.help(*mode, &self.snapshot()))
+        Some(
+            self.filter_input
+                .help(*mode, &self.snapshot(), &self.logs.entry_counts()),
+        )
     }
 
     fn cancel(&mut self, action: &Action, cx: &mut Context) {

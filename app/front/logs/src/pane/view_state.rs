@@ -152,7 +152,7 @@ impl LogView {
         result
     }
 
-    fn restore(&mut self, state: ViewState) {
+    pub(super) fn restore(&mut self, state: ViewState) {
         self.logs.restore_filters(&state.filters);
         self.layout = state.layout;
         self.set_search(state.search);

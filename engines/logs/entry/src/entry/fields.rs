@@ -70,7 +70,7 @@ impl Entry<'_> {
     }
 
     /// Returns a field that the format has parsed. Where the format allows it, only that field is read.
-    pub(super) fn own_field(&self, name: &str) -> Option<TypedValue<'_>> {
+    pub(crate) fn own_field(&self, name: &str) -> Option<TypedValue<'_>> {
         let format = self
             .format
             .filter(|_| self.record.is_none() && self.parsed.get().is_none());

@@ -20,6 +20,14 @@ impl Entry<'_> {
         if !self.format.is_none_or(Format::has_text_fields) || !SUMMARY.is_match(self.head) {
             return None;
         }
-        SUMMARY.captures(self.head)?.iter().skip(1).flatten().next()?.as_str().parse().ok()
+        SUMMARY
+            .captures(self.head)?
+            .iter()
+            .skip(1)
+            .flatten()
+            .next()?
+            .as_str()
+            .parse()
+            .ok()
     }
 }

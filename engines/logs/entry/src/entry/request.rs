@@ -83,7 +83,9 @@ fn compile(pattern: &str) -> Regex {
 }
 
 fn normalize(name: &str) -> SmallVec<[u8; 64]> {
-    let kept = name.bytes().filter(|byte| byte.is_ascii_alphanumeric() || *byte == b'@');
+    let kept = name
+        .bytes()
+        .filter(|byte| byte.is_ascii_alphanumeric() || *byte == b'@');
     kept.map(|byte| byte.to_ascii_lowercase()).collect()
 }
 
@@ -147,8 +149,16 @@ fn parse_path(text: &str) -> Option<&str> {
         Some((method, rest)) if method.bytes().all(|byte| byte.is_ascii_uppercase()) => rest.split(' ').next()?,
         _ => text,
     };
-    match target.strip_prefix("http://").or_else(|| target.strip_prefix("https://")) {
-        Some(rest) => Some(rest.find(['/', '?']).map(|start| &rest[start..]).filter(|path| path.starts_with('/')).unwrap_or("/")),
+    match target
+        .strip_prefix("http://")
+        .or_else(|| target.strip_prefix("https://"))
+    {
+        Some(rest) => Some(
+            rest.find(['/', '?'])
+                .map(|start| &rest[start..])
+                .filter(|path| path.starts_with('/'))
+                .unwrap_or("/"),
+        ),
         None => target.starts_with('/').then_some(target),
     }
 }
@@ -173,7 +183,10 @@ impl Entry<'_> {
     /// Returns the IDs of the entry's request and of its trace, without placeholders such as `-`.
     pub fn request_ids(&self) -> impl Iterator<Item = String> {
         let read = |name, parse| Some(parse_value(self.value(name)?, parse)?.text().into_owned());
-        let ids = [read("request_id", parse_request_id as Parser), read("trace_id", parse_trace_id as Parser)];
+        let ids = [
+            read("request_id", parse_request_id as Parser),
+            read("trace_id", parse_trace_id as Parser),
+        ];
         ids.into_iter().flatten()
     }
 
@@ -185,8 +198,9 @@ impl Entry<'_> {
                 .or_else(|| self.find_in_text(&REQUEST_ID_IN_TEXT, parse_request_id)),
             "trace_id" => (self.other_spelling(name, parse_trace_id))
                 .or_else(|| self.find_in_text(&TRACE_ID_IN_TEXT, parse_trace_id)),
-            "client" => (self.other_spelling(name, parse_client))
-                .or_else(|| self.find_in_text(&CLIENT_IN_TEXT, parse_client)),
+            "client" => {
+                (self.other_spelling(name, parse_client)).or_else(|| self.find_in_text(&CLIENT_IN_TEXT, parse_client))
+            }
             "route" => self.route().map(text_value),
             _ => None,
         }
@@ -198,7 +212,8 @@ impl Entry<'_> {
         }
         // An access log yields its path without a parse.
         let path = self.own_field("path").filter(|_| !self.is_json());
-        let path = (path.and_then(|path| parse_value(path, parse_path))).or_else(|| self.other_spelling("route", parse_path))?;
+        let path = (path.and_then(|path| parse_value(path, parse_path)))
+            .or_else(|| self.other_spelling("route", parse_path))?;
         let route = fold_ids(&path.text()).replace("{id}", ":id").replace("{date}", ":date");
         Some(self.route.get_or_init(|| route.into()))
     }
@@ -218,7 +233,11 @@ impl Entry<'_> {
             let digits = text.bytes().filter(u8::is_ascii_hexdigit).count();
             digits == 32 && text.len() - digits == text.matches('-').count() && valid_id(text).is_some()
         };
-        let mut unnamed = self.parsed().fields.iter().filter(|field| field.name.starts_with("extra"));
+        let mut unnamed = self
+            .parsed()
+            .fields
+            .iter()
+            .filter(|field| field.name.starts_with("extra"));
         unnamed.find_map(|field| match field.value.as_ref() {
             ValueRef::Str(text) if is_id(text) => Some(text_value(text)),
             _ => None,

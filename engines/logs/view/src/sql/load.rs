@@ -203,11 +203,13 @@ impl<'a> Loader<'a> {
             }
         };
         entry.each_field(&mut set);
-        // The derived field is not listed.
-        if plan.fields.iter().any(|name| name.eq_ignore_ascii_case("duration_ms"))
-            && let Some(value) = entry.value("duration_ms")
-        {
-            set("duration_ms", value);
+        // These derived fields are not listed.
+        for derived in std::iter::once("duration_ms").chain(crate::REQUEST_FIELDS) {
+            if plan.fields.iter().any(|name| name.eq_ignore_ascii_case(derived))
+                && let Some(value) = entry.value(derived)
+            {
+                set(derived, value);
+            }
         }
         for (value, profile) in values.into_iter().zip(&mut self.profiles) {
             match value {
