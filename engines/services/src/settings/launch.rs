@@ -222,21 +222,39 @@ impl Launch {
             .filter(move |path| !has_variant || path.contains(variant))
     }
 
+    /// Returns whether a word is a configuration file by its name.
+    fn has_config_name(&self, word: &str) -> bool {
+        // A file such as a Caddyfile has no extension, but keeps its usual name in another directory.
+        let mut usual = self.default_configuration().filter_map(|path| path.rsplit('/').next());
+        is_config(word) || usual.any(|name| word.rsplit('/').next() == Some(name))
+    }
+
+    /// Returns the configuration that its arguments name. The program reads that in place of its usual files.
+    #[must_use]
+    pub fn config_arguments(&self, reader: &ConfigReader<'_>) -> Vec<String> {
+        let options = self.known_server().map_or(&[][..], |program| &program.test_options);
+        // Other options that a test needs have a directory or a keyword: `nginx -p`, `caddy --adapter`.
+        let is_option_file = |option: &str, word: &str| {
+            options.iter().any(|own| own == option) && word.contains('/') && !reader.is_directory(word)
+        };
+        let previous = std::iter::once("").chain(words(&self.command));
+        let named = previous
+            .zip(words(&self.command))
+            .filter(|(option, word)| self.has_config_name(word) || is_option_file(option, word));
+        let paths = named.map(|(_, word)| join(&self.directory, word));
+        paths.take(MAX_NAMED_FILES).collect()
+    }
+
     /// Returns the configuration that its arguments or environment name, or else that in the usual places.
     #[must_use]
     pub fn config_files(&self, reader: &ConfigReader<'_>) -> Vec<String> {
+        let mut paths = self.config_arguments(reader);
+        let has_arguments = !paths.is_empty();
         let variables = self.environment.lines().filter(|line| line.contains("CONF"));
-        // A file such as a Caddyfile has no extension, but keeps its usual name in another directory.
-        let has_usual_name = |word: &str| {
-            let mut usual = self.default_configuration().filter_map(|path| path.rsplit('/').next());
-            usual.any(|name| word.rsplit('/').next() == Some(name))
-        };
-        let is_named = |word: &str| is_config(word) || has_usual_name(word);
-        let named = words(&self.command)
-            .chain(variables.flat_map(words))
-            .filter(|word| is_named(word));
-        let mut paths = Vec::from_iter(named.take(MAX_NAMED_FILES).map(|word| join(&self.directory, word)));
-        if words(&self.command).any(is_named) {
+        let named = variables.flat_map(words).filter(|word| self.has_config_name(word));
+        paths.extend(named.map(|word| join(&self.directory, word)));
+        paths.truncate(MAX_NAMED_FILES);
+        if has_arguments {
             return paths;
         }
         if self.default_configuration().next().is_some() {
@@ -406,6 +424,21 @@ mod tests {
             ("vars", "PORT=7002"),
         ]);
         assert_eq!(listeners(&files), "[::]:7002");
+    }
+
+    #[test]
+    fn the_file_after_a_programs_option_replaces_its_usual_one() {
+        let sample = Sample::default();
+        let files = |command: &str| {
+            let launch = Launch {
+                command: command.to_owned(),
+                directory: "/".to_owned(),
+                ..Launch::default()
+            };
+            launch.config_files(&launch.reader(&sample))
+        };
+        assert_eq!(files("nginx: master process nginx -c /srv/site"), ["/srv/site"]);
+        assert_eq!(files("nginx -p /"), ["/etc/nginx/nginx.conf"]);
     }
 
     #[test]

@@ -126,9 +126,21 @@ fn launches(sample: &Sample, entity: &Entity, main: Option<&Arc<Process>>) -> im
             .is_some_and(|own| own.program() == running.program() && !own.command.contains('$'))
     };
     let running = main
-        .map(|main| Launch::from_process(main, main.id.pid))
+        .map(|main| Launch::from_process(with_arguments(sample, main), main.id.pid))
         .filter(|running| !is_declared(running));
     running.into_iter().chain(declared)
+}
+
+/// Returns the master of a worker whose title, such as `nginx: worker process`, has replaced its arguments.
+///
+/// A worker counts as the main process for a user who can see its sockets, and not those of root's master.
+fn with_arguments<'a>(sample: &'a Sample, process: &'a Arc<Process>) -> &'a Arc<Process> {
+    let first_word = qd_inspect::config::command_words(process).next();
+    if first_word.is_some_and(|word| word.ends_with(':')) {
+        crate::main_process(sample, process)
+    } else {
+        process
+    }
 }
 
 /// Returns the inode of a process's network namespace, unless that is ours or hidden.

@@ -114,6 +114,15 @@ impl<'a> ConfigReader<'a> {
             .collect()
     }
 
+    /// Returns whether a word is known to stand for a directory.
+    pub(super) fn is_directory(&self, word: &str) -> bool {
+        let metadata = |path: &String| self.process.resolve(path).and_then(|handle| handle.metadata()).ok();
+        self.expand(word)
+            .iter()
+            .filter_map(metadata)
+            .any(|found| found.is_dir())
+    }
+
     /// Passes the path and text of each file that a word stands for.
     pub fn read(&mut self, word: &str, visit: &mut dyn FnMut(&str, &str)) {
         if self.seen.len() >= MAX_FILES || word.contains('*') && !self.seen.insert(word.to_owned()) {

@@ -239,7 +239,11 @@ impl ManagedService {
         paths.retain(|path| !definitions.contains(path) && may_exist(path));
         if paths.is_empty() {
             let usual = self.program().into_iter().flat_map(|program| &program.configuration);
-            paths.extend(usual.filter(|path| path.starts_with('/')).cloned());
+            let arguments = |launch: &Launch| launch.config_arguments(&launch.reader(sample));
+            let named = Vec::from_iter(settings.launches.iter().flat_map(arguments));
+            // A server that was started with another file does not read the usual one.
+            let may_be_read = |path: &&String| named.is_empty() || named.contains(path);
+            paths.extend(usual.filter(|path| path.starts_with('/')).filter(may_be_read).cloned());
         }
         let configuration = paths
             .into_iter()
