@@ -85,7 +85,7 @@ fn an_edit_is_shown_recorded_and_reverted_after_the_service_has_died() {
     term.wait_text("2 - session_ttl = 3600");
     term.wait_text("3 + password = [redacted]");
     let diff = record(&house, "file-changed", &config)["fields"]["diff"].to_string();
-    assert!(diff.contains("+session_ttl = 0") && !diff.contains("plum"), "{diff}");
+    assert!(diff.contains("+ session_ttl = 0") && !diff.contains("plum"), "{diff}");
     assert!(copies(&house).iter().all(|copy| !copy.contains("plum")));
 
     term.send("u");

@@ -157,7 +157,9 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
     if let Some(diff) = field(record, "diff") {
         entry.block = Some(format.block("diff", &diff, MAX_DIFF_LINES));
     }
-    entry.subjects.extend(service.into_iter().chain(field(record, "file")));
+    // The host lists the change of a linked file under the link's target.
+    let paths = ["file", "target"].into_iter().filter_map(|name| field(record, name));
+    entry.subjects.extend(service.into_iter().chain(paths));
     Some(entry)
 }
 

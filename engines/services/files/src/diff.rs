@@ -115,6 +115,18 @@ impl Diff {
     /// Formats it like a unified diff. Once that has `max_bytes`, a last line counts the changed lines that are left out.
     #[must_use]
     pub fn to_text(&self, max_bytes: usize) -> String {
+        self.format(max_bytes, "")
+    }
+
+    /// Does the same with a space after each sign, for a text that is redacted again, as a record's is.
+    ///
+    /// The removed line `-token_ttl 5` would be taken for a command's option with a secret.
+    #[must_use]
+    pub fn to_spaced_text(&self, max_bytes: usize) -> String {
+        self.format(max_bytes, " ")
+    }
+
+    fn format(&self, max_bytes: usize, gap: &str) -> String {
         let mut text = String::new();
         let mut omitted = 0;
         for hunk in &self.hunks {
@@ -126,7 +138,7 @@ impl Diff {
                     omitted += usize::from(line.kind != LineKind::Context);
                     continue;
                 }
-                let _infallible = writeln!(text, "{}{}", line.kind.sign(), line.text);
+                let _infallible = writeln!(text, "{}{gap}{}", line.kind.sign(), line.text);
                 text.extend(line.note.map(|note| format!("\\ {note}\n")));
             }
         }
@@ -287,6 +299,14 @@ mod tests {
                 assert!(!text.contains("plum") && !text.contains("secret changed"), "{text}");
             }
         }
+    }
+
+    #[test]
+    fn a_spaced_text_stays_the_same_when_it_is_redacted_again() {
+        let redactor = Redactor::default();
+        let text = Diff::new(b"password = plum4711\n", b"password = pear0815\n", &redactor).to_spaced_text(100);
+        let expected = "@@ -1,1 +1,1 @@\n- password = [redacted]\n+ password = [redacted]\n\\ secret changed\n";
+        assert_eq!(redactor.text(&text), expected);
     }
 
     #[test]

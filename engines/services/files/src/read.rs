@@ -168,6 +168,8 @@ pub struct FileContent {
     pub bytes: Vec<u8>,
     pub(crate) owner: u32,
     pub(crate) stamp: Stamp,
+    /// Whether a user who neither owns the file nor is trusted has chosen where the path leads.
+    pub(crate) is_behind_foreign_link: bool,
 }
 
 impl FileContent {
@@ -185,7 +187,8 @@ impl FileContent {
         }
         let is_public = metadata.mode() & 0o004 != 0;
         let trusted = [metadata.uid(), rustix::process::geteuid().as_raw(), 0];
-        if !is_public && has_foreign_link(Path::new(path), &trusted, 0) {
+        let is_behind_foreign_link = has_foreign_link(Path::new(path), &trusted, 0);
+        if !is_public && is_behind_foreign_link {
             return Err(ReadError::ForeignLink);
         }
         let mut bytes = Vec::new();
@@ -203,6 +206,7 @@ impl FileContent {
             bytes,
             owner: metadata.uid(),
             stamp,
+            is_behind_foreign_link,
         })
     }
 

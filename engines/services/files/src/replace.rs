@@ -23,6 +23,9 @@ pub enum ReplaceError {
     /// Another user chose the earlier content. That user may also have linked the path to a file that is not theirs.
     #[error("the earlier version belonged to another user (uid {0}) than the file does now")]
     ForeignVersion(u32),
+    /// Another user can make the path lead to any file.
+    #[error("another user's link leads to it; name the file itself with --file")]
+    ForeignLink,
     /// A write failed, and so did restoring the content.
     #[error("{0}; the file may be incomplete")]
     Incomplete(io::Error),
@@ -50,6 +53,8 @@ impl Replacement {
     pub fn new(file: &FileContent, earlier: &Version) -> Result<Self, ReplaceError> {
         if ![file.owner, rustix::process::geteuid().as_raw(), 0].contains(&earlier.owner) {
             return Err(ReplaceError::ForeignVersion(earlier.owner));
+        } else if file.is_behind_foreign_link {
+            return Err(ReplaceError::ForeignLink);
         }
         Ok(Self {
             stamp: file.stamp,
@@ -131,6 +136,17 @@ mod tests {
             (link.is_symlink(), after.ino(), after.mode() & 0o777),
             (true, inode, 0o640)
         );
+    }
+
+    #[test]
+    fn nothing_is_written_through_another_users_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("app.conf");
+        fs::write(&path, "port 2").unwrap();
+        let mut file = FileContent::read(path.to_str().unwrap()).unwrap();
+        file.is_behind_foreign_link = true;
+        let refused = Replacement::new(&file, &file.to_version(None));
+        assert!(matches!(refused, Err(ReplaceError::ForeignLink)));
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub struct Edit {
     pub services: Vec<String>,
     /// The file.
     pub path: String,
+    /// The path without symbolic links, if that is another one.
+    pub target: Option<String>,
     /// When the file was written, unless it was removed. A file that was moved into place keeps its earlier time.
     pub written_at: Option<Timestamp>,
     /// The difference, or the reason why there is none.
@@ -179,6 +181,9 @@ impl Tracker {
                 }
             }
             store.into_iter().for_each(VersionStore::trim);
+            // A link and its target may both be tracked.
+            let mut seen = HashSet::new();
+            edits.retain(|edit: &Edit| seen.insert(edit.target.as_ref().unwrap_or(&edit.path).clone()));
         }
         for (entity, service) in &mut self.services {
             if let Some(store) = store.filter(|_| !service.is_stored) {
@@ -210,6 +215,10 @@ impl Tracker {
         file.last_stamp = stamp.or(previous);
         self.revision += 1;
         let is_written = previous.is_some_and(|old| stamp.is_none_or(|new| new.modified != old.modified));
+        let target = content
+            .as_ref()
+            .and_then(|(_, read)| read.as_ref().ok()?.target.to_str());
+        let target = target.filter(|target| *target != path).map(str::to_owned);
         let diff = match content? {
             (store, Ok(content)) => {
                 let new_digest = digest(&content.bytes);
@@ -233,6 +242,7 @@ impl Tracker {
         Some(Edit {
             services,
             path: path.to_owned(),
+            target,
             written_at: stamp.map(Stamp::written_at),
             diff,
         })
@@ -302,5 +312,25 @@ mod tests {
         }
         assert_eq!(store.versions(&path).len(), 2);
         assert_eq!(store.paths("shop"), [path]);
+    }
+
+    #[test]
+    fn an_edit_behind_a_link_is_reported_once_with_its_target() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        let [link, target] = ["a.conf", "b.conf"].map(|name| format!("{}/{name}", root.display()));
+        let (store, redactor) = (VersionStore::new(dir.path()), Redactor::default());
+        fs::write(&target, "port 1\n").unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let mut tracker = Tracker::default();
+        let service = Service::new(Entity::new(EntityKind::Unit, "shop.service"));
+        tracker.add(&service, vec![link.clone(), target.clone()]);
+        tracker.poll(Some(&store), &redactor);
+        fs::write(&target, "port 22\n").unwrap();
+        let edits = tracker.poll(Some(&store), &redactor).into_iter();
+        assert_eq!(
+            Vec::from_iter(edits.map(|edit| (edit.path, edit.target))),
+            [(link, Some(target))]
+        );
     }
 }

@@ -30,10 +30,18 @@ struct Request {
     keeps: bool,
 }
 
+/// The place of a copy.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Storage {
+    Disk,
+    /// The session's memory, which is lost when the session ends or is upgraded.
+    Memory,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Response {
-    /// Whether the session keeps versions.
-    is_keeping: bool,
+    /// Where the current content was stored, if that was requested and possible.
+    kept: Option<Storage>,
     versions: Vec<Version>,
 }
 
@@ -44,12 +52,9 @@ fn serve(stream: UnixStream) -> io::Result<()> {
     let Some(watch) = FileWatch::current() else {
         return Ok(());
     };
+    let is_on_disk = request.keeps.then(|| watch.keep(&request.path)).flatten();
     let response = Response {
-        is_keeping: if request.keeps {
-            watch.keep(&request.path)
-        } else {
-            watch.store().is_some()
-        },
+        kept: is_on_disk.map(|is_on_disk| if is_on_disk { Storage::Disk } else { Storage::Memory }),
         versions: watch.versions(&request.path),
     };
     (&stream).write_all(&serde_json::to_vec(&response)?)
@@ -93,13 +98,13 @@ impl Versions {
     }
 
     /// Stores a file's current content. Fails with the reason why it is not kept.
-    pub(crate) fn keep(&self, file: &FileContent) -> Result<(), &'static str> {
+    pub(crate) fn keep(&self, file: &FileContent) -> Result<Storage, &'static str> {
         const RECORDER_OFF: &str = "the recorder is off";
         match (request(&file.path, true), &self.disk) {
-            (Some(response), _) => response.is_keeping.then_some(()).ok_or(RECORDER_OFF),
+            (Some(response), _) => response.kept.ok_or(RECORDER_OFF),
             (None, None) => Err(RECORDER_OFF),
             _ if has_secret(&file.bytes, &self.redactor) => Err("it has a secret, which only a session keeps"),
-            (None, Some(store)) if store.add(file, &self.redactor) => Ok(()),
+            (None, Some(store)) if store.add(file, &self.redactor) => Ok(Storage::Disk),
             (None, Some(_)) => Err("the state directory cannot be written"),
         }
     }

@@ -169,11 +169,10 @@ impl FileWatch {
         self.store().map(|store| store.versions(path)).unwrap_or_default()
     }
 
-    /// Stores a file's current content. Returns false if nothing is stored. It blocks.
-    pub(super) fn keep(&self, path: &str) -> bool {
-        let pair = self.store().zip(FileContent::read(path).ok());
-        pair.map(|(store, file)| store.add(&file, &Redactor::configured()))
-            .is_some()
+    /// Stores a file's current content. Returns whether the copy outlasts the session, if there is one. It blocks.
+    pub(super) fn keep(&self, path: &str) -> Option<bool> {
+        let (store, file) = self.store().zip(FileContent::read(path).ok())?;
+        Some(store.add(&file, &Redactor::configured()))
     }
 
     /// Follows the recorder, which is turned on and off while the session runs. Returns whether the store has changed.
@@ -250,12 +249,13 @@ fn record(edit: &Edit, outlet: &Outlet) -> Option<Record> {
         .diff
         .as_ref()
         .ok()
-        .map(|diff| diff.to_text(MAX_RECORDED_DIFF_BYTES));
+        .map(|diff| diff.to_spaced_text(MAX_RECORDED_DIFF_BYTES));
     let record = outlet
         .record(Severity::Info)
         .field("event", "file-changed")
         .field("service", edit.services.first()?.as_str())
         .field("file", edit.path.as_str())
+        .field("target", edit.target.clone())
         .field("written", edit.written_at)
         .field("diff", diff)
         .body(format!("{} {outcome}", edit.path));

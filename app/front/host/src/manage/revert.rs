@@ -6,7 +6,9 @@ use std::{
 };
 
 use qd_command::{Failure, ResultExt};
-use qd_service_files::{Diff, EarlierVersion, FileContent, FileHistory, Lookup, Replacement, configuration_paths};
+use qd_service_files::{
+    Diff, EarlierVersion, FileContent, FileHistory, Lookup, ReadError, Replacement, configuration_paths,
+};
 use qd_ui::Role;
 
 use super::{
@@ -16,7 +18,10 @@ use super::{
     dialog::{Dialog, Tone, show},
     resolve::ManagedService,
 };
-use crate::files::{diff_lines, diff_size, versions::Versions};
+use crate::files::{
+    diff_lines, diff_size,
+    versions::{Storage, Versions},
+};
 
 /// Both versions of the largest file as JSON, in which a byte takes up to four.
 const MAX_REPLACEMENT_BYTES: u64 = 2 << 20;
@@ -28,7 +33,7 @@ pub(crate) struct RevertArgs {
     /// Unit, container, Compose service, supervised program, :PORT or pid:N to test and restart afterwards
     #[arg(required_unless_present = "file")]
     service: Option<String>,
-    /// File to revert (default: the service's most recently changed file that has an earlier version)
+    /// File to revert (default: the service's most recently changed file)
     #[arg(long, value_name = "PATH")]
     file: Option<String>,
     /// Return to the Nth version before the current one
@@ -55,18 +60,27 @@ struct RevertibleFile {
 
 impl RevertibleFile {
     fn read(path: &str, versions: &Versions) -> Result<Self, Failure> {
-        let file = FileContent::read(path).map_err(|error| refusal(path, error))?;
+        let file = FileContent::read(path).map_err(|error| match error {
+            ReadError::NotFound if !versions.list(path).is_empty() => refusal(
+                path,
+                "file not found; create an empty one with the right owner and mode, then revert that",
+            ),
+            _ => refusal(path, error),
+        })?;
         let history = FileHistory::from_content(&file, versions.list(path), Lookup::default());
         Ok(Self { file, history })
     }
 
-    /// Returns the service's file that changed last, of those that have an earlier version.
+    /// Returns the service's file that changed last.
+    ///
+    /// No other file takes its place if it cannot be reverted: that one may have a backup from years ago.
     fn last_changed(service: &ManagedService, versions: &Versions) -> Result<Self, Failure> {
         let paths = configuration_paths(&service.service, &service.machine.sample);
-        let files = paths.iter().filter_map(|path| Self::read(path, versions).ok());
-        let changed = files.filter(|own| !own.history.earlier.is_empty());
-        let missing = || refusal(service.name(), "no earlier version of its files is known");
-        changed.max_by_key(|own| own.history.changed_at).ok_or_else(missing)
+        let mut lookup = Lookup::default();
+        lookup.skips_git = true;
+        let changed_at = |path: &&String| FileHistory::read(path, versions.list(path), lookup).changed_at;
+        let missing = || refusal(service.name(), "no configuration file was found; name one with --file");
+        Self::read(paths.iter().max_by_key(changed_at).ok_or_else(missing)?, versions)
     }
 
     fn earlier(&self, back: u8) -> Result<&EarlierVersion, Failure> {
@@ -144,7 +158,11 @@ fn revert(
         show(Tone::Command, &command.to_string());
     }
     match versions.keep(file) {
-        Ok(()) => show(Tone::Plain, "The owner and the mode stay. Reverting again undoes this."),
+        Ok(Storage::Disk) => show(Tone::Plain, "The owner and the mode stay. Reverting again undoes this."),
+        Ok(Storage::Memory) => show(
+            Tone::Warning,
+            "This can be undone only while this session runs: its copy is not on the disk.",
+        ),
         Err(reason) => show(
             Tone::Warning,
             &format!("This cannot be undone: the current content is not kept, because {reason}."),
