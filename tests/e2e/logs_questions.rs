@@ -40,7 +40,7 @@ fn guide_answers_its_ten_questions() {
         (&["=r50 ", "=r550"], "/cart"),
         (&["100% have upstream=app3, against 26%"], "client="),
         (&["480 80.0%", "469KiB 10.0.0.7", "192.0.2.9"], "~"),
-        (&["\" 502 ", "pool timeout", "Pool.java"], "served"),
+        (&["/cart 502 ", "pool timeout", "Pool.java"], "served"),
         (&["r597", "r598", "r599"], "r596"),
         (&["60 error", "pool timeout"], "served"),
     ];

@@ -233,6 +233,7 @@ def etcd() -> None:
 def logs() -> None:
     write("app.log", '{"time": "2026-01-31T12:00:00Z", "level": "error", "msg": "failed"}\n')
     sample("logs query", "--output json app.log")
+    sample("logs request", "2026-01-31T12:00:00Z app.log")
     sample("logs show", "app.log")
     sample("logs tail", "app.log")
     with open("app.log", "a") as log, subprocess.Popen(["sleep", "600"], stdout=log) as writer:

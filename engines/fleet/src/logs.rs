@@ -38,6 +38,7 @@ pub(crate) fn bound(message: &mut Message) {
                     .collect();
             }
             summary.mistake = summary.mistake.as_ref().map(|text| printable(text.as_bytes()));
+            summary.explanation = summary.explanation.as_ref().map(|text| printable(text.as_bytes()));
         }
         Message::Notice { text, .. } => *text = printable(text.as_bytes()),
         _ => {}

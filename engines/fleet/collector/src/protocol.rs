@@ -431,6 +431,9 @@ pub struct LogSummary {
     pub warnings: Vec<String>,
     /// The probable mistake in a filter that matched nothing.
     pub mistake: Option<String>,
+    /// The number of entries that each term matches alone, if none matches them all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<String>,
 }
 
 #[cfg(test)]

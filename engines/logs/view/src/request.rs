@@ -26,6 +26,8 @@ fn is_distinctive(id: &str) -> bool {
     match id.len() {
         0..4 => false,
         4..8 => has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) && !id.starts_with("req-"),
+        // Shorter words are placeholders, such as `undefined`.
+        8..10 => has(|byte| matches!(byte, b'1'..=b'9')),
         _ => has(|byte| !matches!(byte, b'0' | b'-')),
     }
 }

@@ -180,6 +180,10 @@ pub(super) struct LogsArgs {
     /// Keep only entries that match this regular expression, in any case unless it has capitals
     #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
     pub(super) grep: Option<String>,
+    /// Keep only the entries of the request with this request ID or trace ID, and print the gaps between them
+    #[arg(long, value_name = "ID", conflicts_with = "stats")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) request: Option<String>,
     /// Minimum log level, such as warn (default: all levels)
     #[arg(long, value_name = "LEVEL")]
     pub(super) level: Option<qd_core::Severity>,

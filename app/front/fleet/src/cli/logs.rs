@@ -35,6 +35,8 @@ const REORDER_DELAY: Duration = Duration::from_millis(400);
 /// With `--follow`, the past of slower hosts is printed when it comes, and not merged.
 const FOLLOW_MERGE_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_REORDERED: usize = 10_000;
+/// The number of hosts for which an empty result is explained.
+const MAX_EXPLAINED_HOSTS: usize = 3;
 
 /// The results of one host.
 struct Source {
@@ -71,6 +73,9 @@ struct Printer<'a> {
     out: BufWriter<std::io::Stdout>,
     is_json: bool,
     is_terminal: bool,
+    has_gaps: bool,
+    /// The time of the last entry that had one.
+    previous_time: Option<Timestamp>,
     left: usize,
     result: std::io::Result<()>,
     /// The hosts that had an entry cut.
@@ -87,10 +92,21 @@ impl Printer<'_> {
             return;
         }
         let host = self.request.name(index);
+        let times = entry.time.zip(self.previous_time);
+        self.previous_time = entry.time.or(self.previous_time);
         let text = if self.is_json {
             let mut object = json!(entry);
             (object[HOST], object["time"]) = (host.into(), entry.time.map(|time| time.to_string()).into());
+            if self.has_gaps {
+                object["gap"] = times
+                    .map(|(time, previous)| time.0.saturating_sub(previous.0) as f64 / 1e9)
+                    .into();
+            }
             output::json_line(&object)
+        } else if self.has_gaps {
+            let mut gap = times.map(|(time, previous)| qd_logs_view::relative(time, previous));
+            let line = |line| format!("{:>7} {host}: {line}\n", gap.take().unwrap_or_default());
+            String::from_iter(entry.text.split('\n').map(line))
         } else {
             // Every line has its host, so that none can pass for another host's.
             String::from_iter(entry.text.split('\n').map(|line| format!("{host}: {line}\n")))
@@ -163,11 +179,16 @@ fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
 }
 
 pub(super) fn run(mut args: LogsArgs) -> Result<(), Failure> {
-    let query = build_query(&mut args)?;
+    let mut query = build_query(&mut args)?;
     if let LogOutput::Stats(stats) = &query.output {
         return super::stats::run(&args, &query, stats);
     }
     let (request, mut sources) = (Request::start(&args.hosts)?, Vec::new());
+    if let Some(id) = args.request.clone() {
+        let ids = super::request_ids::find(&request, id, &query, args.time.to_filter()?.as_deref());
+        ids.warning().into_iter().for_each(output::print_stderr);
+        query.filters.push(ids.filter());
+    }
     let tasks = request.spawn(|_, host| {
         let ((results, messages), query) = (mpsc::channel(32), query.clone());
         sources.push(Source {
@@ -183,6 +204,8 @@ pub(super) fn run(mut args: LogsArgs) -> Result<(), Failure> {
         out: BufWriter::new(std::io::stdout()),
         is_json: args.hosts.json,
         is_terminal: std::io::stdout().is_terminal(),
+        has_gaps: args.request.is_some(),
+        previous_time: None,
         left: args.limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX),
         result: Ok(()),
         cut: Default::default(),
@@ -258,6 +281,12 @@ pub(super) fn summarise(summaries: Vec<(usize, LogSummary)>) -> (Notes, Option<S
         .find_map(|(_, summary)| summary.mistake.clone())
         .filter(|_| is_empty);
     let mut notes = Notes::default();
+    if is_empty && mistake.is_none() {
+        let explanations = summaries
+            .iter()
+            .filter_map(|(index, summary)| Some((*index, summary.explanation.clone()?)));
+        notes.warnings.extend(explanations.take(MAX_EXPLAINED_HOSTS));
+    }
     for (index, summary) in summaries {
         let own = summary
             .mistake

@@ -9,6 +9,7 @@ mod logs;
 mod ping;
 mod prompts;
 mod request;
+mod request_ids;
 mod run;
 mod search;
 mod stats;

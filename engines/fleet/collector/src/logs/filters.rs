@@ -30,6 +30,8 @@ pub struct Filters {
     pub(super) has_bounds: bool,
     /// Whether the query filters or groups by parsed fields, which versions read differently.
     pub uses_fields: bool,
+    /// The time and zone against which the filters were compiled.
+    pub(super) now: TimeContext,
 }
 
 fn is_parsed(field: &str) -> bool {
@@ -96,6 +98,7 @@ impl Filters {
         let mut filters = Self {
             predicates: Vec::new(),
             audits: Vec::new(),
+            now: now.clone(),
             since: None,
             has_bounds: false,
             uses_fields: matches!(&query.output, LogOutput::Counts(names) if names.iter().any(|name| is_parsed(name))),

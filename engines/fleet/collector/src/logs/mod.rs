@@ -269,6 +269,9 @@ fn send_results(
             summary.warnings.insert(0, problem.message);
         }
     }
+    if summary.matched == 0 && !query.follows {
+        summary.explanation = explain_empty(view, &filters.now);
+    }
     for notes in [&mut summary.omissions, &mut summary.warnings] {
         if let count @ 2.. = (notes.len() + 1).saturating_sub(MAX_NOTES) {
             notes.splice(MAX_NOTES - 1.., [format!("{count} more logs have a problem")]);
@@ -276,6 +279,17 @@ fn send_results(
         notes.iter_mut().for_each(|note| _ = clip(note, MAX_TEXT_BYTES));
     }
     Ok(summary)
+}
+
+/// Returns what each term of the filters matches alone, on one line.
+fn explain_empty(view: &View, now: &qd_core::TimeContext) -> Option<String> {
+    let counts = view.count_terms(now).ok()?.wait().ok()?;
+    let lines = counts.describe(now);
+    let (heading, terms) = lines.split_first().filter(|(_, terms)| !terms.is_empty())?;
+    let terms = Vec::from_iter(terms.iter().map(|term| term.trim()));
+    let mut text = format!("{heading} {}", terms.join(". "));
+    clip(&mut text, MAX_TEXT_BYTES);
+    Some(text)
 }
 
 fn send_stats(view: &View, query: &StatsQuery, summary: &mut LogSummary, sink: &mut dyn Sink) -> Result<(), Error> {
