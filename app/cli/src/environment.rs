@@ -23,7 +23,7 @@ fn only_examines(matches: &ArgMatches) -> bool {
         Some(("doctor" | "host" | "top" | "why", _)) => true,
         Some(("logs", logs)) => matches!(
             logs.subcommand_name(),
-            Some("fields" | "list" | "patterns" | "query" | "show" | "stats" | "tail")
+            Some("errors" | "fields" | "list" | "patterns" | "query" | "show" | "stats" | "tail")
         ),
         _ => false,
     }

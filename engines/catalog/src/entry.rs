@@ -6,6 +6,7 @@ use qd_host_model::{
     evidence::{ErrorClass, ErrorMessage, UpstreamReport},
     with_fields,
 };
+use qd_logs_exception::{Exception, Language, Throwable};
 use qd_redact::Redactor;
 
 use crate::{Catalog, Meaning, Program, Tag, proxies, targets};
@@ -42,32 +43,20 @@ fn shortened(line: &str) -> &str {
     line[..cut.map_or(limit, |secret| secret.start.min(limit))].trim()
 }
 
-/// Returns the root exception of a stack trace in the format of Python, PHP or Java.
-fn root_exception(entry: &str) -> Option<&str> {
-    // Python's exception follows the frames of its last traceback, and may have any name.
-    if let Some((_, frames)) = entry.rsplit_once("Traceback (most recent call last):") {
-        return frames
-            .lines()
-            .find(|line| line.starts_with(|c: char| !c.is_whitespace()));
+/// Returns the line of a stack trace of Python, PHP or Java that a headline quotes.
+fn quoted_exception<'a>(entry: &'a str, exception: Option<&Exception>) -> Option<&'a str> {
+    let line_of = |link: &Throwable| entry.lines().nth(link.line_index?);
+    let outermost = exception.and_then(|found| line_of(found.outermost()));
+    // Python's last exception is the one that was not handled.
+    if exception.and_then(Exception::language) == Some(Language::Python) {
+        return outermost;
     }
-    // PHP prints a chain from its root on. Java prints it towards its root, and indents suppressed exceptions.
+    // PHP prints a chain from its root on.
     let fatal = entry.lines().find(|line| line.contains("PHP Fatal error:"));
-    fatal.or_else(|| java_root(entry))
-}
-
-/// Returns the last cause in a chain. Tomcat indents the whole trace, so the first exception sets the margin.
-fn java_root(entry: &str) -> Option<&str> {
-    let is_exception = |line: &&str| {
-        let name = line.trim().split(':').next().unwrap_or_default();
-        (name.ends_with("Error") || name.ends_with("Exception")) && name.contains('.') && !name.contains(' ')
-    };
-    let indented = (entry.lines().nth(1)).filter(|line| line.starts_with('\t') && is_exception(line));
-    let start = if indented.is_some() {
-        "\tCaused by: "
-    } else {
-        "Caused by: "
-    };
-    entry.lines().rfind(|line| line.starts_with(start)).or(indented)
+    let root = exception.and_then(Exception::root_cause).and_then(line_of);
+    let java_root = root.filter(|line| line.trim_start().starts_with("Caused by: "));
+    // Tomcat indents the whole trace.
+    fatal.or(java_root).or(outermost.filter(|line| line.starts_with('\t')))
 }
 
 /// Returns an entry without a first line that has only a header and a position in C source, as Samba's has.
@@ -97,14 +86,16 @@ impl Catalog {
         let relayed = proxies::relayed(self, entry);
         // The proxy's own messages do not apply to its upstream's words.
         let writer = writer.filter(|_| relayed.is_none());
-        let text = self.headline(writer, without_source_header(relayed.unwrap_or(entry)));
+        let has_trace = entry.contains('\n') || entry.contains("PHP ");
+        let reported = without_source_header(relayed.unwrap_or(entry));
+        let exception = has_trace.then(|| self.exception(reported)).flatten();
+        let text = self.headline(writer, reported, exception.as_ref());
         let mut meaning = self.classify(writer, level, &text);
         let is_client_fault = meaning.has(Tag::ClientFault) || proxies::is_probe(entry);
         meaning.tags.set(Tag::ClientFault, is_client_fault);
         let (class, own) = (meaning.class, proxies::own_words(&text));
         let is_network = matches!(class, Lookup | Certificate | Refused | Unreachable | TimedOut | Reset);
         let failed = meaning.has(Tag::UpstreamFailure).then_some(UpstreamReport::Failed);
-        let has_trace = entry.contains('\n') || entry.contains("PHP ");
         let mut message = with_fields!(ErrorMessage {
             class,
             phrase: meaning.phrase,
@@ -112,7 +103,10 @@ impl Catalog {
             path: targets::path(own),
             host: is_network.then(|| targets::host_name(self, own)).flatten(),
             upstream: proxies::health_report(own).or(failed),
-            frame: has_trace.then(|| self.top_frame(proxies::own_words(entry))).flatten(),
+            frame: has_trace
+                .then(|| self.own_line(exception.as_ref(), proxies::own_words(entry)))
+                .flatten(),
+            exception_group: exception.map(|found| found.group().into()),
             is_client_fault,
             text,
         });
@@ -135,7 +129,7 @@ impl Catalog {
     }
 
     /// Returns an entry as one line: its first, and the one that states the cause in its stack trace.
-    fn headline(&'static self, writer: Option<&Program>, entry: &str) -> String {
+    fn headline(&'static self, writer: Option<&Program>, entry: &str, exception: Option<&Exception>) -> String {
         let mut lines = entry.lines().filter(|line| !line.trim().is_empty());
         let first = shortened(lines.next().unwrap_or_default());
         let Some(second) = lines.clone().next() else {
@@ -147,7 +141,7 @@ impl Catalog {
             let is_exception = name.ends_with("Error") || name.ends_with("Exception");
             !line.starts_with([' ', '\t']) && (is_exception || self.classify(writer, None, line).has(Tag::Failure))
         };
-        let cause = (root_exception(entry).or_else(|| lines.rfind(states_cause)))
+        let cause = (quoted_exception(entry, exception).or_else(|| lines.rfind(states_cause)))
             .or_else(|| first.ends_with(':').then_some(second));
         match cause.map(shortened).filter(|cause| *cause != first) {
             Some(cause) if first.starts_with("Traceback") => cause.to_owned(),

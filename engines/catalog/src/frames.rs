@@ -1,11 +1,12 @@
-//! Finds the place in an application's own code at which a stack trace starts.
+//! Parses exceptions with the catalogue's list of libraries, and finds the application's own line in an error.
 
 use qd_host_model::evidence::SourceLine;
+use qd_logs_exception::{Exception, Language};
 
 use crate::{Catalog, Marker};
 
-/// An application's frame is among the innermost, and a trace of a recursion may have thousands.
-const MAX_FRAMES: usize = 200;
+/// The number of lines of an error in which a source line is looked for.
+const MAX_LINES: usize = 200;
 const MAX_PATH_BYTES: usize = 200;
 const EXTENSIONS: [&str; 14] = [
     "py", "php", "js", "mjs", "cjs", "ts", "rb", "erb", "go", "java", "kt", "scala", "cs", "pl",
@@ -32,27 +33,36 @@ fn parse_frame(frame: &str) -> Option<(SourceLine, &str)> {
 }
 
 impl Catalog {
+    fn is_library(&self, frame: &str) -> bool {
+        self.markers(Marker::Library).any(|marker| frame.contains(marker))
+    }
+
+    /// Parses the exception in an entry's message and its further lines.
+    #[must_use]
+    pub fn exception(&self, text: &str) -> Option<Exception> {
+        Exception::parse(text, &|frame| self.is_library(frame))
+    }
+
     /// Returns the innermost frame of a stack trace that is not in a library.
     ///
     /// The result is a log's text. It may be shown, but must not be opened or put into a command.
     #[must_use]
     pub fn top_frame(&self, trace: &str) -> Option<SourceLine> {
-        let own = |frame: &str| {
-            let (place, text) = parse_frame(frame)?;
-            let is_library = self.markers(Marker::Library).any(|marker| text.contains(marker));
-            (!is_library).then_some(place)
+        self.own_line(self.exception(trace).as_ref(), trace)
+    }
+
+    /// Returns the top frame of an exception. Other errors, such as PHP's warnings, may name a line too.
+    pub(crate) fn own_line(&self, exception: Option<&Exception>, text: &str) -> Option<SourceLine> {
+        let Some(exception) = exception.filter(|found| found.innermost_frame().is_some()) else {
+            let mut named = text.lines().take(MAX_LINES).filter_map(parse_frame);
+            return named.find(|(_, frame)| !self.is_library(frame)).map(|(line, _)| line);
         };
-        // Python prints the innermost frame last.
-        if trace.contains("File \"") {
-            return trace.lines().rev().take(MAX_FRAMES).find_map(own);
-        }
-        // A proxy relays the numbered frames of PHP on one line.
-        let first_in = |text: &str| {
-            let frames = text.lines().flat_map(|line| line.split('#'));
-            frames.take(MAX_FRAMES).find_map(own)
-        };
-        let root = trace.rsplit_once("Caused by: ").map(|(_, root)| root);
-        root.and_then(first_in).or_else(|| first_in(trace))
+        // A headline quotes Python's last exception, so the line is that exception's too.
+        let is_python = exception.language() == Some(Language::Python);
+        let quoted = exception.outermost().own_frame.as_ref().filter(|_| is_python);
+        let frame = quoted.or(exception.top_frame())?;
+        let line = frame.line.filter(|_| frame.file.len() <= MAX_PATH_BYTES)?;
+        Some(SourceLine::new(&frame.file, line))
     }
 }
 

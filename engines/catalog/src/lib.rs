@@ -24,6 +24,8 @@ mod targets;
 mod tests;
 mod trust;
 
+pub use qd_logs_exception::{Exception, GroupId as ExceptionGroupId};
+
 pub use crate::{
     catalog::Catalog,
     entry::ClassifiedEntry,

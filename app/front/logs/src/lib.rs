@@ -3,6 +3,7 @@
 mod cli;
 mod field_text;
 mod layout;
+mod new_since;
 mod pane;
 mod services;
 mod tasks;

@@ -51,6 +51,8 @@ enum Template {
     /// `None` for the messages that the miner had no capacity for.
     Mined(Option<PatternId>),
     Literal(String),
+    /// The group of an exception, whatever message comes with it.
+    Exception(u64),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -155,6 +157,7 @@ impl Tally {
             (ErrorClass::Status(499..), _) => Template::Mined(None),
             // A scanner asks for many paths, and users for the same ones.
             (ErrorClass::Status(_), _) | (_, None) => Template::Literal(error.text.clone()),
+            _ if let Some(group) = error.exception_group => Template::Exception(group),
             (_, Some(miner)) => {
                 let id = miner.add(&error.text);
                 if id > self.newest_mined {

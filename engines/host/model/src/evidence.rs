@@ -159,6 +159,8 @@ pub struct ErrorMessage {
     pub upstream: Option<UpstreamReport>,
     /// The innermost frame of its stack trace that is in the application's own code.
     pub frame: Option<SourceLine>,
+    /// The group of its exception, as in `qd logs errors`.
+    pub exception_group: Option<u64>,
 }
 
 /// A line of source code, as a log names it.

@@ -1,6 +1,6 @@
 //! Decides which exceptions are the same one.
 
-use std::{fmt, num::ParseIntError, str::FromStr};
+use std::fmt;
 
 use crate::{Exception, Frame, Language, header::class_of};
 
@@ -20,21 +20,13 @@ const MIN_HASH_DIGITS: usize = 6;
 const RELEASES: [&str; 5] = ["current", "previous", "latest", "blue", "green"];
 const RELEASE_PARENTS: [&str; 5] = ["releases", "release", "deployments", "versions", "builds"];
 
-/// Identifies a group of equal exceptions. It is displayed as 12 hexadecimal digits, which saved filters contain.
+/// Identifies a group of equal exceptions. It is displayed as `x` and 12 hexadecimal digits, which saved filters contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(u64);
 
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:012x}", self.0)
-    }
-}
-
-impl FromStr for GroupId {
-    type Err = ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, ParseIntError> {
-        u64::from_str_radix(text, 16).map(Self)
+        write!(f, "x{:012x}", self.0)
     }
 }
 

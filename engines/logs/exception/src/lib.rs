@@ -96,7 +96,7 @@ pub struct Throwable {
     pub innermost_frame: Option<Frame>,
 }
 
-/// An exception and its causes.
+/// An exception and its causes. It is displayed on one line, with its root cause and top frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exception {
     outermost: Throwable,
@@ -165,6 +165,24 @@ impl Exception {
 }
 
 impl Throwable {
+    /// Returns whether the trace names its type.
+    #[must_use]
+    pub fn is_typed(&self) -> bool {
+        self.kind != UNTYPED && self.kind != python::INCOMPLETE
+    }
+
+    /// Returns the type without its namespace.
+    #[must_use]
+    pub fn class(&self) -> &str {
+        header::class_of(&self.kind)
+    }
+
+    /// Returns the type without its namespace, and the message.
+    #[must_use]
+    pub fn short_text(&self) -> String {
+        Self::new(self.class(), &self.message).to_string()
+    }
+
     fn new(kind: &str, message: &str) -> Self {
         Self {
             // JSON doubles the backslashes of PHP's namespaces.
@@ -193,6 +211,16 @@ fn push_bounded(chain: &mut Vec<Throwable>, link: Throwable) {
     chain.push(link);
 }
 
+impl fmt::Display for Exception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.outermost)?;
+        if let Some(cause) = self.root_cause() {
+            write!(f, ", caused by {cause}")?;
+        }
+        self.top_frame().map_or(Ok(()), |frame| write!(f, ", at {frame}"))
+    }
+}
+
 impl fmt::Display for Throwable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.message.is_empty() {
@@ -205,14 +233,24 @@ impl fmt::Display for Throwable {
     }
 }
 
+impl Frame {
+    /// Returns the file's name and the line, or the function if no file is printed.
+    #[must_use]
+    pub fn position(&self) -> String {
+        match (self.file.rsplit('/').next().unwrap_or_default(), self.line) {
+            ("", _) => self.function.clone(),
+            (name, Some(line)) => format!("{name}:{line}"),
+            (name, None) => name.to_owned(),
+        }
+    }
+}
+
 impl fmt::Display for Frame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.file.rsplit('/').next().unwrap_or_default();
-        let line = self.line.map(|line| format!(":{line}")).unwrap_or_default();
-        match (self.function.as_str(), name) {
-            (function, "") => f.write_str(function),
-            ("", _) => write!(f, "{name}{line}"),
-            (function, _) => write!(f, "{function} ({name}{line})"),
+        if self.function.is_empty() || self.file.is_empty() {
+            f.write_str(&self.position())
+        } else {
+            write!(f, "{} ({})", self.function, self.position())
         }
     }
 }

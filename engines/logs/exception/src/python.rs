@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The type of a traceback that is cut off before its exception.
-const INCOMPLETE: &str = "Traceback";
+pub(crate) const INCOMPLETE: &str = "Traceback";
 
 /// Parses `File "/srv/shop.py", line 9, in charge`.
 fn parse_frame(text: &str) -> Option<Frame> {

@@ -103,7 +103,7 @@ pub(crate) fn restore_lines(text: &str) -> Cow<'_, str> {
 /// Removes a prefix such as Compose's `web-1  | ` or PM2's `0|web | `.
 fn without_name(line: &str) -> Option<&str> {
     let (name, rest) = line.split_once(" |")?;
-    let is_name = name.len() <= MAX_PREFIX_BYTES && !name.trim_end().contains(' ') && !name.is_empty();
+    let is_name = name.len() <= MAX_PREFIX_BYTES && !name.trim_end().contains(' ') && !name.trim_end().is_empty();
     is_name.then(|| rest.strip_prefix(' ').unwrap_or(rest))
 }
 

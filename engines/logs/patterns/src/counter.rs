@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::{Severity, Timestamp};
-use qd_logs_view::{EntryRows, Row};
+use qd_logs_view::{Entry, EntryRows, Row};
 
 use crate::{
     Miner, PatternId, PatternSummary, Report, filter,
@@ -58,12 +58,23 @@ struct Series {
 
 /// The patterns and their counts.
 #[derive(Debug, Clone)]
-struct Counts {
+pub(crate) struct Counts {
     miner: Miner,
     /// In the order of their first entries.
     series: Vec<Series>,
     indexes: HashMap<(PatternId, LevelClass), usize>,
     ungrouped: u64,
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self {
+            miner: Miner::new(MAX_PATTERNS),
+            series: Vec::new(),
+            indexes: HashMap::new(),
+            ungrouped: 0,
+        }
+    }
 }
 
 /// Counts log entries by pattern and time, in bounded memory.
@@ -80,12 +91,7 @@ pub struct PatternCounter {
 impl Default for PatternCounter {
     fn default() -> Self {
         Self {
-            counts: Counts {
-                miner: Miner::new(MAX_PATTERNS),
-                series: Vec::new(),
-                indexes: HashMap::new(),
-                ungrouped: 0,
-            },
+            counts: Counts::default(),
             hasher: Box::new(ShapeHasher::new()),
             cache: vec![(0, 0); CACHE_SLOTS],
             pending: None,
@@ -144,10 +150,13 @@ impl PatternCounter {
 
 impl Counts {
     fn add_entry(&mut self, rows: &EntryRows) {
-        let index = rows.read("", |entry| {
-            self.mine(&Message::from_entry(entry), rows.first(), entry.message())
-        });
-        self.count(index, rows.first());
+        rows.read("", |entry| self.add_parsed(entry, rows.first()));
+    }
+
+    /// Counts an entry whose first row is `row`.
+    pub(crate) fn add_parsed(&mut self, entry: &Entry<'_>, row: &Row) {
+        let index = self.mine(&Message::from_entry(entry), row, entry.message());
+        self.count(index, row);
     }
 
     fn count(&mut self, index: Option<usize>, row: &Row) {
@@ -179,7 +188,10 @@ impl Counts {
     }
 
     fn report(&self, since: Option<Timestamp>) -> Report {
-        let periods = time_span(self.series.iter()).map(|(start, end)| Periods::new(start, since, end));
+        self.report_in(time_span(self.series.iter()).map(|(start, end)| Periods::new(start, since, end)))
+    }
+
+    pub(crate) fn report_in(&self, periods: Option<Periods>) -> Report {
         let mut groups = BTreeMap::<_, Vec<&Series>>::new();
         for series in &self.series {
             let key = (self.miner.group(series.pattern), LevelClass::from_level(series.level));
@@ -200,6 +212,7 @@ impl Counts {
                     .zip(span)
                     .and_then(|(periods, (first, _))| periods.change(first, count)),
                 example: members.first()?.example.clone(),
+                exception: None,
             })
         }));
         patterns.sort_by_key(|pattern| Reverse(pattern.count));

@@ -1,6 +1,7 @@
 //! The filter term `@pattern:"Failed password for * from #"`, in which `#` is a value and `*` any one token.
 //!
 //! It uses the miner's tokenizer, so it selects the entries that were counted. It is text, so it can be saved and combined.
+//! The term `@exception:ID` selects a group of exceptions, and `@exception:*` all of them.
 
 use std::{cell::OnceCell, sync::Arc};
 
@@ -11,12 +12,14 @@ use qd_core::{
 use qd_logs_view::{Entry, FilterProblem, ObservedFilter, Predicate, SharedPredicate, schema};
 
 use crate::{
+    exception::find_exception,
     message::Message,
     template::Template,
     token::{Kind, Token, mask_path},
 };
 
 const FIELD: &str = "@pattern";
+pub(crate) const EXCEPTION_FIELD: &str = "@exception";
 /// Stands for a message without tokens.
 const EMPTY: &str = "-";
 
@@ -39,17 +42,19 @@ fn parse_template(text: &str) -> Option<Template> {
     })
 }
 
-/// Compiles a log filter that has `@pattern` terms. Returns `None` for any other text, including invalid syntax.
+/// Compiles a log filter that has `@pattern` or `@exception` terms. Returns `None` for any other text, including invalid syntax.
 pub fn compile_filter(text: &str, now: &TimeContext) -> Option<Result<SharedPredicate, Vec<Diagnostic>>> {
-    if !text.contains(FIELD) {
+    if !text.contains(FIELD) && !text.contains(EXCEPTION_FIELD) {
         return None;
     }
-    let schema = schema().with(FIELD, FieldType::Text, "the pattern of the message");
+    let schema = schema()
+        .with(FIELD, FieldType::Text, "the pattern of the message")
+        .with(EXCEPTION_FIELD, FieldType::Keyword, "the group of the exception");
     let (mut query, mut templates) = (Filter::checked(text, &schema, now).ok()?.query().clone(), Vec::new());
     if let Err(error) = extract(&mut query.expr, &mut templates) {
         return Some(Err(vec![error]));
     }
-    if templates.is_empty() {
+    if templates.is_empty() && !has_exception_term(&query.expr) {
         return None;
     }
     Some(Filter::compile(query, &schema, now).map(|filter| {
@@ -69,6 +74,7 @@ impl Predicate for PatternFilter {
             entry,
             templates: &self.templates,
             tokens: OnceCell::new(),
+            exception_group: OnceCell::new(),
         })
     }
 
@@ -86,6 +92,16 @@ impl crate::Miner {
     /// Returns the filter that selects a pattern's entries.
     pub fn filter(&self, id: crate::PatternId) -> Option<String> {
         self.get(id).map(term)
+    }
+}
+
+/// Returns whether a term names a group of exceptions.
+fn has_exception_term(expr: &Expr) -> bool {
+    match expr {
+        Expr::And(list) | Expr::Or(list) => list.iter().any(has_exception_term),
+        Expr::Not(inner) => has_exception_term(inner),
+        Expr::Term(term) => matches!(&term.kind, TermKind::Field { name, .. } if name == EXCEPTION_FIELD),
+        Expr::All => false,
     }
 }
 
@@ -120,11 +136,12 @@ fn extract(expr: &mut Expr, templates: &mut Vec<Template>) -> Result<(), Diagnos
     Ok(())
 }
 
-/// An entry that also has the field `@patternN` if template N matches it.
+/// An entry that also has the field `@patternN` if template N matches it, and `@exception`.
 struct PatternFields<'a, 'e> {
     entry: &'a Entry<'e>,
     templates: &'a [Template],
     tokens: OnceCell<Vec<Token>>,
+    exception_group: OnceCell<Option<String>>,
 }
 
 impl Fields for PatternFields<'_, '_> {
@@ -133,6 +150,11 @@ impl Fields for PatternFields<'_, '_> {
     }
 
     fn typed_field(&self, name: &str) -> Option<TypedValue<'_>> {
+        if name == EXCEPTION_FIELD {
+            let find = || find_exception(self.entry).map(|exception| exception.group().to_string());
+            let group = self.exception_group.get_or_init(find).as_deref();
+            return group.map(|group| TypedValue::declared(ValueRef::Str(group)));
+        }
         let index = name.strip_prefix(FIELD).and_then(|index| index.parse::<usize>().ok());
         let Some(template) = index.and_then(|index| self.templates.get(index)) else {
             return self.entry.typed_field(name);

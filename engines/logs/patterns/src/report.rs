@@ -1,7 +1,8 @@
 //! Patterns with their counts, and the rules for "new" and "rising".
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
+use qd_catalog::Exception;
 use qd_core::{Severity, Timestamp};
 
 const TREND_BARS: i128 = 10;
@@ -48,8 +49,10 @@ pub struct PatternSummary {
     pub trend: Vec<u64>,
     /// The change since [`Report::since`], if any.
     pub change: Option<Change>,
-    /// Up to 2 KiB of the first line that matched. It may contain control characters.
+    /// Up to 2 KiB of the first line that matched, or 8 KiB of an exception's entry. It may contain control characters.
     pub example: String,
+    /// The first exception, if this is a group of exceptions. The template is then its description.
+    pub exception: Option<Arc<Exception>>,
 }
 
 impl PatternSummary {

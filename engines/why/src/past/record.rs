@@ -144,7 +144,13 @@ impl Stream {
         let miner = self.miners[index].get_or_insert_with(|| Miner::new(MAX_PATTERNS));
         let template = miner.add(message.text.split(", client: ").next().unwrap_or_default());
         let command = (line.kind == EventKind::Command).then_some(&message.text);
-        let details = hash((line.kind, line.subject, message.phrase, command));
+        let details = hash((
+            line.kind,
+            line.subject,
+            message.phrase,
+            message.exception_group,
+            command,
+        ));
         let pattern = self.patterns.entry((index, template, details)).or_default();
         let (line, bytes) = match pattern.last_mut() {
             Some(last) if last.period.start / step == time / step => {

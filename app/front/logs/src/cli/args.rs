@@ -1,7 +1,7 @@
 //! Arguments of the viewer's commands of `qd logs`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use qd_command::time::{TimeArg, TimeArgs, TimeParser};
+use qd_command::time::TimeArgs;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LogsCommand {
@@ -24,6 +24,8 @@ pub(crate) enum LogsCommand {
     Fields(super::fields::FieldsArgs),
     /// Group the entries of log files into patterns, with counts and trends
     Patterns(PatternsArgs),
+    /// Group exceptions by type, root cause and top frame, and other errors by pattern
+    Errors(ErrorsArgs),
 }
 
 /// Overrides for log format detection.
@@ -126,17 +128,43 @@ pub(crate) struct InputArgs {
 pub(crate) struct PatternsArgs {
     #[command(flatten)]
     pub(crate) input: InputArgs,
-    /// Mark patterns that are new or rising since this time, such as 15m or 12:30 (default: the last quarter of the
-    /// entries' time span, at most an hour)
-    #[arg(long, value_name = "TIME", value_parser = TimeParser, allow_hyphen_values = true)]
-    pub(crate) new_since: Option<TimeArg>,
-    /// Print only new and rising patterns
+    /// Mark patterns that are new or rising since a time such as 15m, since `deploy` (the last one that the log
+    /// announces), or since a path such as /srv/shop/current changed (default: the last quarter of the entries' time
+    /// span, at most an hour)
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) new_since: Option<String>,
+    /// Print only new and rising patterns and exceptions
     #[arg(long)]
     pub(crate) changed: bool,
     /// Maximum number of patterns, most frequent first (0 prints all)
     #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
     pub(crate) limit: usize,
     /// Print one JSON object per pattern, with an example and a filter for its entries
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ErrorsArgs {
+    #[command(flatten)]
+    pub(crate) input: InputArgs,
+    /// Mark errors that are new or rising since a time such as 15m, since `deploy` (the last one that the log
+    /// announces), or since a path such as /srv/shop/current changed (default: the last quarter of the entries' time
+    /// span, at most an hour)
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) new_since: Option<String>,
+    /// Print only new and rising errors
+    #[arg(long)]
+    pub(crate) changed: bool,
+    /// Print the first entry of each group, with its stack trace
+    #[arg(long)]
+    pub(crate) examples: bool,
+    /// Maximum number of groups, most frequent first (0 prints all)
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
+    pub(crate) limit: usize,
+    /// Print one JSON object per group, with an example and a filter for its entries
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]

@@ -3,6 +3,7 @@
 mod args;
 mod compare;
 mod entries;
+mod errors;
 mod export;
 mod fields;
 mod follow;
@@ -48,6 +49,7 @@ impl qd_command::Command for ViewerCommands {
             LogsCommand::Request(a) => request::run(cli, &a),
             LogsCommand::Stats(a) => stats::run(cli, &a),
             LogsCommand::Fields(a) => fields::run(cli, &a),
+            LogsCommand::Errors(a) => errors::run(cli, &a),
             LogsCommand::Patterns(a) => patterns::run(cli, &a),
         }
     }

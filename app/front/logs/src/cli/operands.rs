@@ -14,7 +14,7 @@ const GUESSES: [(&str, &str); 6] = [
     ("grep", "LOG --grep REGEX"),
     ("search", "LOG --grep REGEX"),
     ("filter", "LOG --filter FILTER"),
-    ("errors", "LOG --level error"),
+    ("exceptions", "errors LOG"),
     ("follow", "LOG --follow"),
     ("watch", "LOG --follow"),
 ];

@@ -10,7 +10,7 @@ use super::{
     Context, Fallible, LogView, NO_LINE,
     histogram::{self, HistogramAction},
     jobs::{Jump, JumpTarget},
-    panels::{COLUMNS, FILTERS, Item, LEVELS, LINES, PATTERNS, RESULTS, SOURCES},
+    panels::{COLUMNS, ERRORS, FILTERS, Item, LEVELS, LINES, PATTERNS, RESULTS, SOURCES},
     patterns::{self, PatternAction},
     prompt::{FilterMode, Input},
     selection::CopyPart,
@@ -78,7 +78,7 @@ pub(super) enum Direction {
 impl LogView {
     /// Returns the actions. Those of the open panel or the focused histogram come first, so that they get their keys.
     pub(super) fn action_list(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        if cx.tab() == PATTERNS {
+        if matches!(cx.tab(), PATTERNS | ERRORS) {
             return patterns::actions(cx);
         }
         let (mut all, inactive): (Vec<_>, Vec<_>) = self

@@ -10,6 +10,7 @@ mod containers;
 mod culprit;
 mod draw;
 mod entries;
+mod errors;
 mod excerpt;
 mod explanation;
 mod extract;

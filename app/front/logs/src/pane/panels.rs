@@ -29,6 +29,7 @@ pub(super) const LEVELS: usize = 5;
 pub(super) const SAVED_VIEWS: usize = 6;
 pub(super) const RESULTS: usize = 7;
 pub(super) const PATTERNS: usize = 8;
+pub(super) const ERRORS: usize = 11;
 
 const FILTER_COLUMNS: &[Column] = &[
     Column::new("filter", 20, Text, ""),
@@ -50,7 +51,7 @@ const CHOICE_COLUMNS: &[Column] = &[
 const LEVEL_COLUMNS: &[Column] = &[Column::new("level", 10, Text, ""), Column::new("shows", 24, Text, "")];
 const VIEW_COLUMNS: &[Column] = &[Column::new("name", 16, Text, ""), Column::new("settings", 60, Text, "")];
 
-const TABS: [Tab; 11] = [
+const TABS: [Tab; 12] = [
     Tab::custom("Lines"),
     Tab::table("filters", FILTER_COLUMNS).panel(),
     Tab::table("sources", SOURCE_COLUMNS).panel(),
@@ -63,6 +64,7 @@ const TABS: [Tab; 11] = [
     super::patterns::TAB,
     super::fields::FIELDS_TAB,
     super::fields::COMPARE_TAB,
+    super::errors::TAB,
 ];
 
 const MAX_RESULT_COLUMN_WIDTH: usize = 40;
@@ -89,7 +91,7 @@ pub(super) enum Item {
 
 /// The tabs, and the contents of the panels that are filled when they open.
 pub(super) struct Panels {
-    pub(super) tabs: [Tab; 11],
+    pub(super) tabs: [Tab; 12],
     fields: Vec<EntryField>,
     columns: Vec<SampledField>,
     pub(super) saved_views: Vec<SavedView>,
@@ -257,7 +259,7 @@ impl LogView {
             SOURCES => self.snapshot().sources.iter().map(source).collect(),
             FIELDS => self.panels.fields.iter().enumerate().map(field).collect(),
             COLUMNS => self.panels.columns.iter().map(column).collect(),
-            PATTERNS => self.patterns.rows(),
+            PATTERNS | ERRORS => self.patterns.rows(tab),
             LEVELS => Severity::ALL.iter().map(level).collect(),
             SAVED_VIEWS => self.panels.saved_views.iter().map(saved).collect(),
             _ => {

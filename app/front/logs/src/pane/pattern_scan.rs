@@ -1,4 +1,4 @@
-//! Counts patterns in the background. A thread exists only while there are lines to count.
+//! Counts patterns and errors in the background. A thread exists only while there are lines to count.
 
 use std::{
     sync::{
@@ -9,16 +9,18 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_core::{Timestamp, Wake};
-use qd_logs_patterns::{PatternCounter, Report};
+use qd_core::Wake;
+use qd_logs_patterns::{Deployment, ErrorCounter, PatternCounter, Report};
 use qd_logs_view::{Anchor, Error, MAX_ROWS, Result, Row};
 
 use super::Logs;
+use crate::new_since::NewSince;
 
 /// The counts so far, from which the next scan resumes.
 #[derive(Default)]
 pub(super) struct Checkpoint {
     counter: PatternCounter,
+    errors: ErrorCounter,
     rows: u64,
     last: Option<Row>,
     /// Each source's ID, clock offset and evicted records. The counts are invalid once these change.
@@ -30,6 +32,7 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     fn add(&mut self, row: &Row) {
         self.counter.add(row);
+        self.errors.add(row);
         self.rows += 1;
         self.last = Some(row.clone());
     }
@@ -76,6 +79,9 @@ impl Checkpoint {
 pub(super) struct ScanOutput {
     pub(super) checkpoint: Checkpoint,
     pub(super) report: Report,
+    pub(super) errors: Report,
+    /// The deployment at which the recent period starts.
+    pub(super) deployment: Option<Deployment>,
     pub(super) elapsed: Duration,
 }
 
@@ -93,7 +99,7 @@ impl Scan {
     pub(super) fn start(
         logs: Logs,
         checkpoint: Option<Checkpoint>,
-        since: Option<Timestamp>,
+        since: NewSince,
         wake: Wake,
     ) -> std::io::Result<Self> {
         let scan = Self(Arc::default());
@@ -103,7 +109,9 @@ impl Scan {
             .spawn(move || {
                 let (start, mut checkpoint) = (Instant::now(), checkpoint.unwrap_or_default());
                 let result = checkpoint.update(&logs, &state).map(|()| ScanOutput {
-                    report: checkpoint.counter.report(since),
+                    report: checkpoint.counter.report(since.resolve(&checkpoint.errors)),
+                    errors: checkpoint.errors.report(since.resolve(&checkpoint.errors)),
+                    deployment: since.deployment(&checkpoint.errors),
                     checkpoint,
                     elapsed: start.elapsed(),
                 });

@@ -1,4 +1,4 @@
-//! The Patterns tab, which groups the lines that pass the filters. Scans start only while it is drawn.
+//! The Patterns and Errors tabs, which group the lines that pass the filters. Scans start only while one is drawn.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -8,21 +8,23 @@ use std::{
 
 use qd_core::{Severity, Timestamp, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Column, Detail, PaneEvent, Row, Tab, field,
+    ActionSpec, Column, Detail, Line, PaneEvent, Row, Tab, field,
     format::{grouped, plural, severity_role},
     now,
 };
-use qd_logs_patterns::{Change, PatternSummary, Report};
+use qd_logs_patterns::{Change, Deployment, PatternSummary, Report};
 use qd_logs_view::{FilterKind, Snapshot, plain};
 use qd_ui::{Role, wrap};
 
 use super::{
     Context, Fallible, LogView,
     actions::Action,
-    panels::{Item, LINES},
+    errors,
+    panels::{ERRORS, Item, LINES},
     pattern_scan::{Checkpoint, Scan},
     prompt::Input,
 };
+use crate::new_since::{NO_DEPLOYMENT, NewSince};
 
 const COLUMNS: &[Column] = &[
     Column::new(
@@ -46,7 +48,7 @@ const PAUSE_FACTOR: u32 = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The columns of the details that a field's name and the padding take.
 const DETAIL_MARGIN: u16 = 15;
-const NO_PATTERN: &str = "no pattern is selected";
+const NO_PATTERN: &str = "no row is selected";
 
 #[derive(Clone, Copy)]
 pub(super) enum PatternAction {
@@ -57,15 +59,32 @@ pub(super) enum PatternAction {
     Refresh,
 }
 
+/// The contents of one tab.
 #[derive(Default)]
-pub(super) struct PatternsState {
+struct GroupList {
     /// The last report. Its patterns are moved to `list`.
     report: Option<Report>,
     list: Vec<Arc<PatternSummary>>,
-    /// Changes with `list`.
+}
+
+impl GroupList {
+    fn new(mut report: Report) -> Self {
+        Self {
+            list: report.patterns.drain(..).map(Arc::new).collect(),
+            report: Some(report),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PatternsState {
+    patterns: GroupList,
+    errors: GroupList,
+    deployment: Option<Deployment>,
+    /// Changes with the lists.
     pub(super) version: u64,
     /// The user's start of the recent period.
-    since: Option<Timestamp>,
+    since: NewSince,
     /// The IDs of the enabled filters, and the minimum level, that the counts are for.
     filters: (Vec<u32>, Option<Severity>),
     /// The [`sources_key`] and the number of rows at the start of the last scan.
@@ -94,11 +113,18 @@ impl PatternsState {
         };
     }
 
-    pub(super) fn set_since(&mut self, since: Option<Timestamp>) {
+    pub(super) fn set_since(&mut self, since: NewSince) {
         (self.since, self.scanned, self.paused_until) = (since, None, None);
     }
 
-    pub(super) fn rows(&self) -> Vec<Row<Item>> {
+    fn groups(&self, tab: usize) -> &GroupList {
+        if tab == ERRORS { &self.errors } else { &self.patterns }
+    }
+
+    pub(super) fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        if tab == ERRORS {
+            return self.errors.list.iter().map(errors::row).collect();
+        }
         let zone = now().zone;
         let time = |at: Timestamp| format!("{:.19}", at.date_time(&zone));
         let row = |pattern: &Arc<PatternSummary>| {
@@ -114,16 +140,23 @@ impl PatternsState {
                 .value(pattern.last, time)
                 .role(severity_role(pattern.level))
         };
-        self.list.iter().map(row).collect()
+        self.patterns.list.iter().map(row).collect()
     }
 
-    pub(super) fn summary(&self) -> Option<String> {
-        let report = self.report.as_ref()?;
-        let mut parts = vec![plural(self.list.len() as u64, "pattern")];
+    pub(super) fn summary(&self, tab: usize) -> Option<String> {
+        let GroupList { report, list } = self.groups(tab);
+        let report = report.as_ref()?;
+        let mut parts = vec![plural(
+            list.len() as u64,
+            if tab == ERRORS { "group" } else { "pattern" },
+        )];
+        if self.since == NewSince::Deployment && self.deployment.is_none() {
+            parts.push(NO_DEPLOYMENT.to_owned());
+        }
         if report.ungrouped > 0 {
             parts.push(format!("limit reached, {} entries left out", grouped(report.ungrouped)));
         }
-        let count = |change| self.list.iter().filter(|it| it.change == Some(change)).count();
+        let count = |change| list.iter().filter(|group| group.change == Some(change)).count();
         let (new, rising) = (count(Change::New), count(Change::Rising));
         match report.since {
             Some(at) => parts.push(format!(
@@ -133,12 +166,22 @@ impl PatternsState {
             None if report.entries > 0 => parts.push("no timestamps, so no trends".to_owned()),
             None => {}
         }
+        let is_new_exception =
+            |group: &&Arc<PatternSummary>| group.exception.is_some() && group.change == Some(Change::New);
+        let new_exceptions = self.errors.list.iter().filter(is_new_exception).count();
+        if tab != ERRORS && new_exceptions > 0 {
+            parts.push(format!("5 has {}", plural(new_exceptions as u64, "new exception")));
+        }
+        parts.extend(self.deployment.as_ref().map(|deployment| plain(&deployment.message)));
         Some(parts.join(" \u{b7} "))
     }
 
-    pub(super) fn empty_text(&self, snapshot: &Snapshot) -> String {
-        match (&self.report, &self.scan) {
+    pub(super) fn empty_text(&self, tab: usize, snapshot: &Snapshot) -> String {
+        match (&self.groups(tab).report, &self.scan) {
             (Some(_), _) if snapshot.lines == 0 => "There are no lines yet.".to_owned(),
+            (Some(_), _) if tab == ERRORS && snapshot.rows > 0 => {
+                "No entry has a stack trace, or a level of error or above.".to_owned()
+            }
             (Some(_), _) => "No lines pass the filters. u undoes the last change.".to_owned(),
             (None, Some(scan)) => format!(
                 "Grouping: {} of {} lines read.",
@@ -151,15 +194,25 @@ impl PatternsState {
     }
 }
 
+/// Returns the lines of a field in the details.
+pub(super) fn wrapped_field(name: &str, text: &str, width: u16) -> Vec<Line> {
+    let text = plain(text);
+    let rows = wrap(&text, width.saturating_sub(DETAIL_MARGIN).max(DETAIL_MARGIN).into());
+    let names = std::iter::once(name).chain(std::iter::repeat(""));
+    names.zip(rows).map(|(name, row)| field(name, &text[row])).collect()
+}
+
+fn row_noun(cx: &Context) -> &'static str {
+    if cx.tab() == ERRORS { "error" } else { "pattern" }
+}
+
 pub(super) fn detail(pattern: &PatternSummary, width: u16) -> Detail {
-    let time = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.date_time(&now().zone));
-    let mut lines = Vec::new();
-    for (name, text) in [("pattern", &pattern.template), ("example", &pattern.example)] {
-        let text = plain(text);
-        let rows = wrap(&text, width.saturating_sub(DETAIL_MARGIN).max(DETAIL_MARGIN).into());
-        let names = std::iter::once(name).chain(std::iter::repeat(""));
-        lines.extend(names.zip(rows).map(|(name, row)| field(name, &text[row])));
+    if let Some(detail) = errors::detail(pattern, width) {
+        return detail;
     }
+    let time = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.date_time(&now().zone));
+    let mut lines = wrapped_field("pattern", &pattern.template, width);
+    lines.extend(wrapped_field("example", &pattern.example, width));
     lines.extend([
         field("entries", grouped(pattern.count)),
         field("first", time(pattern.first)),
@@ -173,15 +226,23 @@ pub(super) fn actions(cx: &Context) -> Vec<ActionSpec<Action>> {
     let own = |keys, label, action| spec(keys, label, Action::Pattern(action));
     let on_row = |keys, label, action| own(keys, label, action).require(cx.selected().is_some(), NO_PATTERN);
     let new_since = Action::Prompt(Input::NewSince);
+    let label = |for_patterns, for_errors| if cx.tab() == ERRORS { for_errors } else { for_patterns };
+    let show = label("show only the pattern's lines", "show only the error's entries");
+    let hide = label("hide the pattern's lines", "hide the error's entries");
+    let changed = label("list only new and rising patterns", "list only new and rising errors");
+    let mark = label(
+        "mark patterns as new or rising since\u{2026}",
+        "mark errors as new or rising since\u{2026}",
+    );
+    let copy = label("copy the pattern's filter", "copy the error's filter");
+    let refresh = label("count the patterns again", "count the errors again");
     vec![
-        on_row("Enter", "show only the pattern's lines", PatternAction::Show).hint("lines"),
-        on_row("!", "hide the pattern's lines", PatternAction::Hide).hint("hide"),
-        own("+", "list only new and rising patterns", PatternAction::OnlyChanged).hint("changed"),
-        spec("t n", "mark patterns as new or rising since\u{2026}", new_since)
-            .hint("time")
-            .short("new since"),
-        on_row("y y", "copy the pattern's filter", PatternAction::CopyFilter).short("filter"),
-        own("r", "count the patterns again", PatternAction::Refresh),
+        on_row("Enter", show, PatternAction::Show).hint("lines"),
+        on_row("!", hide, PatternAction::Hide).hint("hide"),
+        own("+", changed, PatternAction::OnlyChanged).hint("changed"),
+        spec("t n", mark, new_since).hint("time").short("new since"),
+        on_row("y y", copy, PatternAction::CopyFilter).short("filter"),
+        own("r", refresh, PatternAction::Refresh),
         spec(">", "raise the minimum level", Action::ShiftLevel(1)),
         spec("<", "lower the minimum level", Action::ShiftLevel(-1)),
         spec("u", "undo the last change of the view", Action::Undo),
@@ -200,9 +261,11 @@ impl LogView {
         }
         if let Some(result) = state.scan.as_ref().and_then(Scan::poll) {
             state.scan = None;
-            let mut output = result?;
-            state.list = output.report.patterns.drain(..).map(Arc::new).collect();
-            (state.report, state.checkpoint) = (Some(output.report), Some(output.checkpoint));
+            let output = result?;
+            state.patterns = GroupList::new(output.report);
+            state.errors = GroupList::new(output.errors);
+            state.deployment = output.deployment;
+            state.checkpoint = Some(output.checkpoint);
             let pause = (output.elapsed * PAUSE_FACTOR).max(MIN_SCAN_INTERVAL);
             state.paused_until = state.scanned.map(|_| Instant::now() + pause);
             state.version += 1;
@@ -218,7 +281,7 @@ impl LogView {
                 state.scan = Some(Scan::start(logs, state.checkpoint.take(), state.since, wake)?);
             }
         }
-        if state.scan.is_some() && state.report.is_none() {
+        if state.scan.is_some() && state.patterns.report.is_none() {
             cx.redraw_in(PROGRESS_INTERVAL);
         }
         Ok(())
@@ -243,7 +306,7 @@ impl LogView {
             }
             PatternAction::Hide => {
                 self.add_filter(FilterKind::Out, &filter?)?;
-                cx.info("pattern hidden; u shows it again");
+                cx.info(format!("{} hidden; u shows it again", row_noun(cx)));
             }
             PatternAction::OnlyChanged => cx.set_filter("change:new OR change:rising"),
             PatternAction::CopyFilter => cx.emit(PaneEvent::Copied(plain(&filter?))),

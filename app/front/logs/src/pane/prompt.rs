@@ -16,6 +16,7 @@ use super::{
     text::signed_nanos,
     view_state::{Search, compile_filter},
 };
+use crate::new_since::NewSince;
 
 const MAX_HISTORY: usize = 100;
 
@@ -76,7 +77,7 @@ impl Input {
             Self::Time => ("go to time: ", "12:30, 2026-05-01 08:00 or -15m"),
             Self::NewSince => (
                 "new since: ",
-                "12:30, 2026-05-01 08:00 or -15m; leave it empty for the default",
+                "12:30, 2026-05-01 08:00, -15m or deploy; leave it empty for the default",
             ),
             Self::Line => ("go to line: ", "a line number in the selected line's source"),
             Self::Percent => ("go to %: ", "0 to 100"),
@@ -220,8 +221,9 @@ impl LogView {
         match input {
             Input::Comment(rows) => self.set_comment(rows, text, cx)?,
             Input::Tags(rows) => self.set_tags(rows, text, cx)?,
-            Input::NewSince if text.is_empty() => self.patterns.set_since(None),
-            Input::NewSince => self.patterns.set_since(Some(time()?)),
+            Input::NewSince if text.is_empty() => self.patterns.set_since(NewSince::Recent),
+            Input::NewSince if NewSince::is_deployment_word(text) => self.patterns.set_since(NewSince::Deployment),
+            Input::NewSince => self.patterns.set_since(NewSince::Time(time()?)),
             _ if text.is_empty() => {}
             Input::Filter(mode) => {
                 let result = match mode.kind() {

@@ -27,7 +27,7 @@ use super::{
     haystack::OpenLogs,
     jobs::RunningJob,
     opening::Opening,
-    panels::{Item, LINES, PATTERNS, RESULTS},
+    panels::{ERRORS, Item, LINES, PATTERNS, RESULTS},
     patterns,
     prompt::Input,
     show_error,
@@ -37,7 +37,7 @@ use super::{
 
 /// Returns whether the current tab shows a table in place of the lines.
 fn hides_lines(cx: &Context) -> bool {
-    matches!(cx.tab(), PATTERNS | FIELDS | COMPARE)
+    matches!(cx.tab(), PATTERNS | ERRORS | FIELDS | COMPARE)
 }
 
 impl View for LogView {
@@ -118,7 +118,7 @@ impl View for LogView {
         {
             cx.error(error);
         }
-        if cx.tab() == PATTERNS {
+        if matches!(cx.tab(), PATTERNS | ERRORS) {
             show_error(self.update_patterns(cx), cx);
         } else {
             self.suspend_patterns();
@@ -182,7 +182,7 @@ impl View for LogView {
     fn rows_version(&self, tab: usize) -> Option<u64> {
         match tab {
             RESULTS => Some(self.panels.results_version),
-            PATTERNS => Some(self.patterns.version),
+            PATTERNS | ERRORS => Some(self.patterns.version),
             FIELDS | COMPARE => Some(self.fields.version),
             _ => None,
         }
@@ -190,7 +190,7 @@ impl View for LogView {
 
     fn empty_text(&self, tab: usize) -> String {
         match tab {
-            PATTERNS => self.patterns.empty_text(&self.snapshot()),
+            PATTERNS | ERRORS => self.patterns.empty_text(tab, &self.snapshot()),
             FIELDS | COMPARE => self.fields_empty_text(tab),
             _ => super::panels::empty_text(tab).to_owned(),
         }
@@ -271,8 +271,8 @@ impl View for LogView {
     }
 
     fn summary(&self, cx: &Context) -> Option<Line> {
-        if cx.tab() == PATTERNS {
-            return Some(line(self.patterns.summary().unwrap_or_default(), Role::TextDim));
+        if matches!(cx.tab(), PATTERNS | ERRORS) {
+            return Some(line(self.patterns.summary(cx.tab()).unwrap_or_default(), Role::TextDim));
         }
         if matches!(cx.tab(), FIELDS | COMPARE) {
             return Some(self.fields_summary(cx.tab()));

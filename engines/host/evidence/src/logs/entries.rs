@@ -37,6 +37,15 @@ fn status_error(entry: &ScannedEntry<'_>, status: u16) -> ErrorMessage {
     })
 }
 
+/// Adds the group of an exception that is in the entry's fields, not in its message.
+fn with_exception(mut error: ErrorMessage, entry: &ScannedEntry<'_>) -> ErrorMessage {
+    if error.exception_group.is_none() {
+        let exception = entry.read(qd_logs_patterns::find_exception);
+        error.exception_group = exception.map(|found| found.group().into());
+    }
+    error
+}
+
 /// The level and author of an entry, and what it reports.
 pub(super) struct Outcome {
     pub(super) author: Option<&'static Program>,
@@ -81,7 +90,10 @@ impl Outcome {
         };
         let error = match status {
             Some(status) => (status >= 400).then(|| status_error(entry, status)),
-            None => self.failure.as_ref().map(|found| found.message.clone()),
+            None => self
+                .failure
+                .as_ref()
+                .map(|found| with_exception(found.message.clone(), entry)),
         };
         Event {
             time,
