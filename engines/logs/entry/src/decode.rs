@@ -47,6 +47,25 @@ fn check_supported(head: &[u8]) -> io::Result<()> {
         [0x1f, 0x9d, ..] => ("compress (.Z)", "pipe it through zcat"),
         [0x5d, 0, 0, ..] | [b'L', b'Z', b'I', b'P', 1, ..] => ("lzma or lzip", "pipe it through xzcat"),
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => ("UTF-32", "pipe it through iconv -f UTF-32 -t UTF-8"),
+        [b'P', b'A', b'R', b'1' | b'E', 0..0x20, ..] if !head[4].is_ascii_whitespace() => (
+            "a Parquet file",
+            "convert it to JSON or CSV, for example with duckdb -json",
+        ),
+        [b'O', b'R', b'C', 0..0x20, ..] if head.contains(&0) => ("an ORC file", "convert it to JSON or CSV"),
+        [b'O', b'b', b'j', 1, ..] => ("an Avro file", "pipe it from avro-tools tojson"),
+        [0xd4, 0xc3, 0xb2, 0xa1, ..] | [0xa1, 0xb2, 0xc3, 0xd4, ..] | [0x4d, 0x3c, 0xb2, 0xa1, ..] => {
+            ("a packet capture", "pipe it from tshark -T json -r")
+        }
+        [0x0a, 0x0d, 0x0d, 0x0a, _, _, 0, 0, ..] => ("a packet capture", "pipe it from tshark -T json -r"),
+        [0xd0, 0xcf, 0x11, 0xe0, ..] => ("an Excel or Office file", "export it as CSV"),
+        [0xfe, b'b', b'i', b'n', ..] => ("a MySQL binary log", "pipe it from mysqlbinlog"),
+        _ if head.starts_with(b"ARROW1\0") => ("an Arrow file", "convert it to JSON or CSV"),
+        _ if head.starts_with(b"SQLite format 3\0") => ("an SQLite database", "pipe a query from sqlite3 -json"),
+        _ if head.get(8..12) == Some(b"DUCK") && head.contains(&0) => {
+            ("a DuckDB database", "pipe a query from duckdb -json")
+        }
+        _ if head.starts_with(b"\xff\x06\0\0sNaPpY") => ("snappy", "unpack it first"),
+        _ if head.starts_with(b"%PDF-") => ("a PDF document", "pipe it from pdftotext"),
         _ if head.starts_with(b"LPKSHHRH") => ("a journal file", "pipe it from journalctl -o json --file"),
         _ if head.starts_with(b"ElfFile\0") => ("a Windows event log", "export it as text"),
         _ if matches!(head.get(257..263), Some(b"ustar\0" | b"ustar ")) && head[99] == 0 => {

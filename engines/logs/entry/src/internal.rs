@@ -10,8 +10,8 @@ pub use crate::format::logfmt::pairs as logfmt_pairs;
 pub use crate::format::syntax::written_time;
 pub use crate::format::text::unescape;
 pub use crate::format::{
-    CONTINUES, EntryState, LOOKAHEAD, MAX_ENTRY_BYTES, Profile, Reader, SampleLine, detect, has_matched, inline_format,
-    may_be_styled, table_format,
+    CONTINUES, EntryOrder, EntryState, LOOKAHEAD, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, SampleLine,
+    detect, has_matched, inline_format, may_be_styled, table_format,
 };
 pub use crate::resolve::Resolver;
 pub use crate::rules::source_settings;
@@ -21,6 +21,16 @@ pub use crate::stamp::{Missing, NONE, SECOND};
 /// Decompression, encodings and line ends.
 pub mod decode {
     pub use crate::decode::{HEAD_BYTES, is_needed, is_text, open, text};
+}
+
+/// Exports, and other JSON that is not one record a line.
+pub mod records {
+    pub use crate::records::{RecordReader, is_needed};
+}
+
+/// Returns whether a line, without its wrapper, has the shape of a line of a stack trace.
+pub fn is_trace_line(format: &crate::Format, line: &[u8]) -> bool {
+    format.is_trace_line(line)
 }
 
 /// Returns whether the entry's fields have been parsed already.

@@ -19,6 +19,7 @@ mod error;
 mod format;
 #[doc(hidden)]
 pub mod internal;
+mod records;
 mod resolve;
 mod route;
 mod rules;
@@ -32,6 +33,7 @@ pub use entry::request::REQUEST_FIELDS;
 pub use error::{Error, Result};
 pub use format::syntax::WrittenTime;
 pub use format::{Extractor, Field, FieldValue, Format, Parsed};
+pub use records::RecordConverter;
 pub use route::fold_ids;
 pub use rules::{ParserConfig, SourceRule};
 pub use scanner::{ScannedEntry, Scanner};

@@ -6,7 +6,6 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
 use qd_core::{Severity, Timestamp};
 
 use crate::entry::Entry;
@@ -50,15 +49,18 @@ impl Scanner {
     /// Detects the formats in the first 16 KiB of `sample`, which may be empty. Times without a zone are local, and the
     /// first one without a year or date is placed before `modified`.
     pub fn new(sample: &[u8], modified: Timestamp) -> Scanner {
-        let settings = SourceSettings {
-            zone: TimeZone::system(),
-            has_explicit_zone: false,
-            date_order: None,
-            encoding: None,
-            format: None,
-            formats: Vec::new(),
-        };
-        Scanner::with_settings(settings, sample, modified)
+        Scanner::with_settings(SourceSettings::default(), sample, modified)
+    }
+
+    /// Creates a scanner for the messages of records, which are scanned one at a time and so have no header.
+    pub(crate) fn for_messages(settings: SourceSettings, sample: &[u8], modified: Timestamp) -> Scanner {
+        let mut scanner = Scanner::with_settings(settings, sample, modified);
+        if scanner.reader.profile.has_comments {
+            scanner = Scanner::with_settings(scanner.settings, b"", modified);
+        }
+        // The caller replaces it when the sample has grown.
+        scanner.sample_bytes = MIN_SAMPLE_BYTES;
+        scanner
     }
 
     pub(crate) fn with_settings(settings: SourceSettings, sample: &[u8], modified: Timestamp) -> Scanner {

@@ -22,3 +22,17 @@ pub struct SourceSettings {
     /// The user's formats.
     pub formats: Vec<Format>,
 }
+
+impl Default for SourceSettings {
+    /// The system's zone, and nothing chosen.
+    fn default() -> Self {
+        SourceSettings {
+            zone: TimeZone::system(),
+            has_explicit_zone: false,
+            date_order: None,
+            encoding: None,
+            format: None,
+            formats: Vec::new(),
+        }
+    }
+}

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use qd_core::Record;
-use qd_logs_entry::internal::{CONTINUES, Level, MAX_ENTRY_BYTES, Profile, Reader, decode};
+use qd_logs_entry::internal::{
+    CONTINUES, EntryState, Level, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, decode, is_trace_line,
+};
 
 use crate::holes::HoleMap;
 use crate::split::Split;
@@ -42,6 +44,10 @@ pub(crate) struct Lines {
     pub upto: u64,
     /// The time carried over from the previous block.
     pub carry: i64,
+    /// The offset of the entry that was open at the start of the block.
+    pub continued_from: Option<u64>,
+    /// The reader's state after the last line.
+    pub last_entry: EntryState,
     /// For a live source, the record behind each line.
     pub records: Vec<Record>,
     /// The whole text of each line that a container runtime split, by the [`Line::start`] of its first fragment.
@@ -72,7 +78,7 @@ impl Lines {
     pub(crate) fn read(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<Lines> {
         let start = block * BLOCK;
         let split = Split::read(store, start..start + BLOCK, len)?;
-        let carry = reader.entry.time;
+        let (carry, continued_from) = (reader.entry.time, reader.entry.start());
         let first = split
             .lines
             .first()
@@ -127,17 +133,39 @@ impl Lines {
             list,
             upto: len,
             carry,
+            continued_from,
+            last_entry: reader.entry,
             records: Vec::new(),
             joined,
         })
     }
 
-    /// Brings a new reader into its state at the start of a block, by reading the block before it.
+    /// Returns whether a line starts an entry whatever precedes the block.
+    fn has_certain_start(&self) -> bool {
+        self.list.iter().any(|line| {
+            let format = self.profile.formats.get(usize::from(line.format));
+            format.is_some_and(|format| !is_trace_line(format, self.bytes(line)))
+        })
+    }
+
+    /// Brings a new reader into its state at the start of a block, by reading the block before it. If that is all
+    /// stack trace, it goes back to where the trace starts.
     pub(crate) fn look_back(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<()> {
         const { assert!(MAX_ENTRY_BYTES <= BLOCK) };
-        block
-            .checked_sub(1)
-            .map_or(Ok(()), |before| Lines::read(store, reader, before, len).map(drop))
+        let (fresh, mut distance) = (reader.clone(), 1);
+        loop {
+            let first = block.saturating_sub(distance);
+            // With only the plain format, every line is an entry.
+            let mut is_settled = first == 0 || distance * BLOCK >= MAX_TRACE_BYTES || fresh.profile.formats.len() == 1;
+            for before in first..block {
+                let lines = Lines::read(store, reader, before, len)?;
+                is_settled = is_settled || lines.has_certain_start();
+            }
+            if is_settled {
+                return Ok(());
+            }
+            (*reader, distance) = (fresh.clone(), distance * 4);
+        }
     }
 }
 

@@ -154,6 +154,8 @@ impl Ring {
     pub(crate) fn lines(&self, block: u64) -> Lines {
         let total = self.first + self.records.len() as u64;
         let mut lines = Lines {
+            continued_from: None,
+            last_entry: qd_logs_entry::internal::EntryState::default(),
             upto: total,
             offset: block * BLOCK_RECORDS,
             holes: Arc::default(),

@@ -12,6 +12,7 @@ use qd_logs_entry::internal::{CONTINUES, EntryParts, decode};
 
 use crate::block::Lines;
 use crate::index::{Block, Chunk};
+use crate::long_entry;
 use crate::row::SharedPredicate;
 use crate::source::Source;
 
@@ -248,15 +249,18 @@ pub(crate) struct Neighbours<'a> {
     pub after: Option<&'a Lines>,
 }
 
-/// Returns the matching lines of a block. An entry that spans two blocks is evaluated whole in both.
+/// Returns the matching lines of a block. An entry that spans several blocks is evaluated whole in each.
 pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lines, around: Neighbours<'_>) -> Mask {
     let count = lines.list.len();
     let by_line = predicate.by_line();
     let leading = if by_line { 0 } else { leading(lines) };
     let over = around.after.filter(|_| !by_line).map_or(0, self::leading);
+    let is_long = !by_line && leading < count && long_entry::may_continue(lines, around.after);
+    let long_rest = is_long.then(|| long_entry::continuation(source, lines)).flatten();
     let valid = std::str::from_utf8(&lines.data).ok();
     if count == 0
         || (leading + over == 0
+            && long_rest.is_none()
             && valid.is_some()
             && lines.records.is_empty()
             && lines.joined.is_empty()
@@ -280,13 +284,19 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
     let mut bits = vec![0u64; count.div_ceil(64)];
     let mut set = |range: Range<usize>| range.for_each(|n| bits[n / 64] |= 1 << (n % 64));
     if leading > 0 {
-        let matched = match around.before.filter(|before| !before.list.is_empty()) {
-            Some(before) => matches(
+        let before = around.before.filter(|before| !before.list.is_empty());
+        let matched = match (long_entry::first_block(source, lines), before) {
+            (Some(head), _) => matches(
+                &head,
+                head.entry(head.list.len() - 1),
+                long_entry::continuation(source, &head).map(Cow::Owned),
+            ),
+            (None, Some(before)) => matches(
                 before,
                 before.entry(before.list.len() - 1),
                 Some(text(lines, 0..leading)),
             ),
-            None => matches(lines, 0..leading, None),
+            (None, None) => matches(lines, 0..leading, None),
         };
         if matched {
             set(0..leading);
@@ -300,10 +310,11 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
                 .iter()
                 .take_while(|line| !by_line && line.format == CONTINUES)
                 .count();
-        let rest = around
-            .after
-            .filter(|_| end == count && over > 0)
-            .map(|after| text(after, 0..over));
+        let rest = match (&long_rest, around.after) {
+            _ if end < count => None,
+            (Some(rest), _) => Some(Cow::Borrowed(rest.as_str())),
+            (None, after) => after.filter(|_| over > 0).map(|after| text(after, 0..over)),
+        };
         let (start, len) = (lines.list[n].start as usize, lines.list[n].len as usize);
         let matched = match valid.and_then(|valid| valid.get(start..start + len)) {
             Some(line) if end == n + 1 && rest.is_none() => predicate.matches(&entry(source, lines, n, line, line)),

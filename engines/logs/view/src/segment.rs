@@ -9,6 +9,7 @@ use qd_logs_entry::{Entry, Error, Result};
 use crate::block::Lines;
 use crate::filter::FilterSet;
 use crate::index::{Index, TruncatedLines};
+use crate::long_entry;
 use crate::mask::{self, Mask, Neighbours};
 use crate::source::Source;
 use crate::store::Store;
@@ -163,17 +164,20 @@ impl FilteredBlock<'_> {
             return true;
         }
         let valid = std::str::from_utf8(&lines.data).ok();
-        let overhang = self
-            .next
-            .map(|next| (next, mask::leading(next)))
-            .filter(|(_, count)| *count > 0);
+        let overhang = if mask::leading(lines) < count && long_entry::may_continue(lines, self.next) {
+            long_entry::continuation(self.source, lines).map(std::borrow::Cow::Owned)
+        } else {
+            let next = self.next.map(|next| (next, mask::leading(next)));
+            next.filter(|(_, count)| *count > 0)
+                .map(|(next, count)| mask::text(next, 0..count))
+        };
         lines.list.iter().enumerate().all(|(n, line)| {
             let is_match = self.mask.get(n);
             if line.format == CONTINUES || !is_match && scope == Scope::Matching {
                 return true;
             }
             let end = lines.entry(n).end;
-            let overhang = overhang.filter(|_| end == count);
+            let overhang = overhang.as_deref().filter(|_| end == count);
             let mut visit = |head: &str, whole: &str| {
                 let mut entry = mask::entry(self.source, lines, n, head, whole);
                 set_line_number(&mut entry, self.lines_before.map(|before| before + n as u64 + 1));
@@ -183,8 +187,8 @@ impl FilteredBlock<'_> {
                 Some(text) if end == n + 1 && overhang.is_none() => visit(text, text),
                 _ => {
                     let mut whole = mask::text(lines, n..end);
-                    if let Some((next, count)) = overhang {
-                        whole.to_mut().extend(["\n", &mask::text(next, 0..count)]);
+                    if let Some(rest) = overhang {
+                        whole.to_mut().extend(["\n", rest]);
                     }
                     visit(&mask::text(lines, n..n + 1), &whole)
                 }

@@ -180,6 +180,9 @@ impl View {
         let shared = self.shared();
         let has_ended = || shared.sources().iter().all(|source| !source.index().is_unpacking);
         while shared.is_for_queries && !self.wait_until(END_POLL_INTERVAL, |_| has_ended()) {}
+        if selection.tail.is_some() || shared.sources().len() > 1 {
+            self.put_in_order(&|| false)?;
+        }
         let indexes = Vec::from_iter(shared.sources().iter().map(|source| source.index().clone()));
         let mut profiles = indexes.iter().filter_map(|index| index.profile.as_ref());
         if selection.tail.is_none()

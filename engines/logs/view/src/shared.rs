@@ -565,6 +565,7 @@ impl Shared {
         let preview = self.preview();
         let mut previewed = true;
         let programs = self.programs.lock().clone();
+        let mut mixed_zones = crate::notices::mixed_zones(&self.sources.load());
         for source in self.sources.load().iter() {
             let index = source.index();
             let program = programs.iter().find(|(id, _)| *id == source.id).map(|(_, p)| p);
@@ -599,6 +600,8 @@ impl Shared {
             let (mut omissions, mut warnings) = (source.omissions(&index), profile.warnings.clone());
             omissions.extend(program.and_then(|p| p.omission.lock().clone()));
             warnings.extend(source.host_zone().and_then(|host| host.warning));
+            warnings.extend(crate::notices::pipe_order(source).filter(|_| self.sources.load().len() == 1));
+            warnings.extend(mixed_zones.take_if(|(id, _)| *id == source.id).map(|(_, text)| text));
             let mut notes = [&warnings[..], &source.notes.lock(), &omissions].concat();
             notes.extend(program.map(|p| p.stderr_lines()).unwrap_or_default());
             snapshot.sources.push(SourceState {

@@ -59,6 +59,19 @@ struct Work {
 }
 
 impl Work {
+    /// Starts a new generation, without any bytes.
+    fn restart(&mut self) {
+        *self = Work {
+            index: Index {
+                generation: self.index.generation + 1,
+                revision: self.index.revision + 1,
+                ..Index::default()
+            },
+            extractors: std::mem::take(&mut self.extractors),
+            ..Work::default()
+        };
+    }
+
     /// Returns whether the bytes that were read are no longer those of the file.
     fn is_rewritten(&self, store: &Store) -> bool {
         let differs = |known: &[u8], offset: u64| {
@@ -114,6 +127,8 @@ pub(crate) struct Source {
     pub rotated: AtomicBool,
     /// Whether the file that replaced it has been opened.
     pub is_replaced: AtomicBool,
+    /// Whether its entries have been put in time order.
+    pub is_reordered: AtomicBool,
     /// A truncation whose copy has not been looked for yet.
     pub truncated: Mutex<Option<Truncation>>,
     /// For a copy that rotation made while the view was open, the number of its bytes that were read from the original.
@@ -161,6 +176,7 @@ impl Source {
             notes: Mutex::default(),
             rotated: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
+            is_reordered: AtomicBool::new(false),
             truncated: Mutex::default(),
             copied: None,
             fresh: AtomicBool::new(false),
@@ -195,6 +211,29 @@ impl Source {
     /// Returns whether it is a file that is read in place, and so stays open.
     pub(crate) fn is_in_place(&self) -> bool {
         matches!(&self.kind, Kind::File(store) if store.load().spill.is_none())
+    }
+
+    /// Returns whether it is a file whose growth is read.
+    pub(crate) fn is_followed(&self) -> bool {
+        matches!(&self.kind, Kind::File(store) if store.load().is_followed())
+    }
+
+    /// Returns whether times without a zone are read in this machine's, for lack of another.
+    pub(crate) fn is_zone_assumed(&self) -> bool {
+        self.reading.as_ref().is_some_and(|reading| !reading.has_explicit_zone) && self.host_zone().is_none()
+    }
+
+    /// Continues with other bytes, which are indexed anew. What the old ones lacked is still reported.
+    pub(crate) fn replace_store(&self, new: Arc<Store>) {
+        let Kind::File(store) = &self.kind else { return };
+        let mut work = self.work.lock();
+        let old = store.swap(new);
+        if let Some(note) = old.spill.as_ref().and_then(|spill| spill.note.lock().clone()) {
+            self.fail(note);
+        }
+        work.restart();
+        drop(work);
+        self.grow();
     }
 
     /// Returns whether it is an open file that no longer has a name.
@@ -379,16 +418,7 @@ impl Source {
             ));
             let head = std::mem::take(&mut work.head);
             *self.truncated.lock() = Some(Truncation { head, len: old, holes });
-            let (generation, revision) = (work.index.generation + 1, work.index.revision + 1);
-            *work = Work {
-                index: Index {
-                    generation,
-                    revision,
-                    ..Index::default()
-                },
-                extractors: std::mem::take(&mut work.extractors),
-                ..Work::default()
-            };
+            work.restart();
         } else if status.len == old && work.published.is_some() && work.index.is_unpacking == is_unpacking {
             return changed;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use encoding_rs::Encoding;
 use qd_logs_entry::internal::source_settings;
 use qd_logs_entry::{Error, Result};
 use rustix::process::{Resource, getrlimit};
@@ -36,6 +37,23 @@ impl Shared {
         usize::try_from(open_files / 2).map_or(MAX_SOURCES, |half| half.clamp(least, MAX_SOURCES))
     }
 
+    /// Returns the options for a store that unwraps no records.
+    pub(crate) fn unpack_options(self: &Arc<Self>, encoding: Option<&'static Encoding>) -> UnpackOptions<'_> {
+        let view = Arc::downgrade(self);
+        UnpackOptions {
+            directory: &self.options.spill_dir,
+            limit: self.options.spill_limit,
+            encoding,
+            records: None,
+            may_follow: !self.is_for_queries,
+            grown: Arc::new(move || {
+                if let Some(view) = view.upgrade() {
+                    view.notify_growth();
+                }
+            }),
+        }
+    }
+
     /// Opens the file at `path`, or a stream of that name. Nothing is known about its lines until [`Source::grow`].
     pub(crate) fn open_source(
         self: &Arc<Self>,
@@ -44,17 +62,12 @@ impl Shared {
         name: String,
     ) -> Result<Source> {
         let reading = source_settings(&self.options.formats, &self.options.rules, &self.options.zone, path)?;
-        let view = Arc::downgrade(self);
-        let unpacking = UnpackOptions {
-            directory: &self.options.spill_dir,
-            limit: self.options.spill_limit,
-            encoding: reading.encoding,
-            grown: Arc::new(move || {
-                if let Some(view) = view.upgrade() {
-                    view.notify_growth();
-                }
-            }),
-        };
+        let mut unpacking = self.unpack_options(reading.encoding);
+        // The output of these programs is always lines.
+        let is_program = ["docker://", "journal://"]
+            .iter()
+            .any(|scheme| name.starts_with(scheme));
+        unpacking.records = (reading.format.is_none() && !is_program).then(|| reading.clone());
         let store = match stream {
             Some(stream) => Store::spool(path, stream, unpacking),
             None => Store::open(path, unpacking),

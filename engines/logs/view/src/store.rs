@@ -5,18 +5,20 @@
 //! stops with a note and keeps the earlier data. Offsets and lengths leave out a file's holes: see [`crate::holes`].
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use encoding_rs::Encoding;
 use parking_lot::Mutex;
-use qd_logs_entry::internal::decode;
+use qd_logs_entry::internal::records::{self, RecordReader};
+use qd_logs_entry::internal::{SourceSettings, decode};
 use qd_logs_entry::{Error, Result};
 
+use crate::growing::{GrowingInput, RotatingFile};
 use crate::holes::Holes;
 use crate::spool::Spool;
 
@@ -41,9 +43,12 @@ pub struct Identity {
 /// The state of background unpacking.
 #[derive(Debug, Default)]
 pub(crate) struct Spill {
-    pub done: AtomicBool,
-    stop: AtomicBool,
-    /// The reason that unpacking stopped early, if it did.
+    /// Whether all input has been unpacked. That of a followed file may still grow.
+    pub done: Arc<AtomicBool>,
+    pub is_followed: bool,
+    /// Whether the lines were unwrapped from an export.
+    is_export: AtomicBool,
+    /// The reason that unpacking stopped early, or a description of damaged records.
     pub note: Mutex<Option<String>>,
 }
 
@@ -71,9 +76,6 @@ pub(crate) struct Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        if let Some(spill) = &self.spill {
-            spill.stop.store(true, Ordering::Relaxed);
-        }
         // Even closing a file waits for its FUSE daemon.
         if self.mount.is_some() && crate::read_limit::must_not_block() {
             let file = std::mem::replace(&mut self.backing, Backing::Spool(Arc::new(Spool::new(&self.path))));
@@ -98,7 +100,34 @@ pub(crate) struct UnpackOptions<'a> {
     /// The limit in bytes.
     pub limit: u64,
     pub encoding: Option<&'static Encoding>,
+    /// The settings with which exports are unwrapped. Without them, they are read as they are.
+    pub records: Option<SourceSettings>,
+    /// Whether the growth of a file is wanted.
+    pub may_follow: bool,
     pub grown: GrowthCallback,
+}
+
+/// The bytes from which a spool is filled.
+struct Input {
+    reader: Box<dyn Read + Send>,
+    /// Whether more may come after their end.
+    is_followed: bool,
+}
+
+impl Input {
+    fn once(reader: impl Read + Send + 'static) -> Input {
+        Input {
+            reader: Box::new(reader),
+            is_followed: false,
+        }
+    }
+}
+
+/// Returns whether an export consists of whole lines, to which its writer may append more.
+fn is_appendable(file: &File, head: &[u8], len: u64) -> bool {
+    let mut last = [0];
+    let ends_line = file.read_at(&mut last, len.saturating_sub(1)).is_ok() && last == *b"\n";
+    ends_line && matches!(head, [b'{', b'"', ..] | [b'0'..=b'9', ..])
 }
 
 fn modified(meta: &std::fs::Metadata) -> i64 {
@@ -131,7 +160,19 @@ impl Store {
         // Files in /proc and /sys have contents, but no length.
         let has_no_length = got > 0 && file.metadata().is_ok_and(|meta| meta.len() == 0);
         if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
-            return Store::unpack(path, Box::new(file), identity, modified(&meta), unpacking);
+            return Store::unpack(path, Input::once(file), identity, modified(&meta), unpacking);
+        }
+        if unpacking.records.is_some() && records::is_needed(&head[..got]) {
+            let input = if unpacking.may_follow && is_appendable(&file, &head[..got], meta.len()) {
+                let path = path.to_owned();
+                Input {
+                    reader: Box::new(RotatingFile { path, file }),
+                    is_followed: true,
+                }
+            } else {
+                Input::once(file)
+            };
+            return Store::unpack(path, input, identity, modified(&meta), unpacking);
         }
         let holes = Holes::default();
         Ok(Arc::new(Store {
@@ -149,12 +190,26 @@ impl Store {
 
     /// Spools a stream that can only be read once.
     pub(crate) fn spool(path: &Path, reader: Box<dyn Read + Send>, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
-        Store::unpack(path, reader, Identity::default(), STREAM, unpacking)
+        Store::unpack(path, Input::once(reader), Identity::default(), STREAM, unpacking)
+    }
+
+    /// Returns a store of the same source with other bytes, which `reader` derives from these.
+    pub(crate) fn rewritten(&self, reader: Box<dyn Read + Send>, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
+        let input = Input {
+            reader,
+            is_followed: unpacking.may_follow && self.is_followed(),
+        };
+        let modified = self.modified.load(Ordering::Relaxed);
+        let store = Store::unpack(&self.path, input, self.identity, modified, unpacking)?;
+        if let Some(origin) = self.origin.get() {
+            store.origin.get_or_init(|| Arc::clone(origin));
+        }
+        Ok(store)
     }
 
     fn unpack(
         path: &Path,
-        reader: Box<dyn Read + Send>,
+        input: Input,
         identity: Identity,
         modified: i64,
         unpacking: UnpackOptions<'_>,
@@ -163,8 +218,21 @@ impl Store {
             directory,
             limit,
             encoding,
+            records,
             grown,
+            ..
         } = unpacking;
+        let spill = Spill {
+            is_followed: input.is_followed,
+            ..Spill::default()
+        };
+        let mut reader = input.reader;
+        if spill.is_followed {
+            reader = Box::new(GrowingInput {
+                input: reader,
+                is_complete: Arc::downgrade(&spill.done),
+            });
+        }
         let writer = Arc::new(Spool::new(directory));
         let store = Arc::new(Store {
             path: path.to_owned(),
@@ -175,24 +243,25 @@ impl Store {
             modified: AtomicI64::new(modified),
             len: AtomicU64::new(0),
             holes: Holes::default(),
-            spill: Some(Spill::default()),
+            spill: Some(spill),
         });
-        let weak = Arc::downgrade(&store);
+        let mut output = SpoolWriter {
+            store: Arc::downgrade(&store),
+            spool: writer,
+            limit,
+            total: 0,
+            grown,
+            failure: None,
+        };
         let run = move || {
-            let note = copy_decoded(reader, encoding, &writer, limit, &|added| {
-                let Some(store) = weak.upgrade() else { return false };
-                store.len.fetch_add(added, Ordering::Release);
-                grown();
-                !store
-                    .spill
-                    .as_ref()
-                    .is_some_and(|spill| spill.stop.load(Ordering::Relaxed))
-            });
-            if let Some(spill) = weak.upgrade().as_deref().and_then(|store| store.spill.as_ref()) {
-                *spill.note.lock() = note;
+            let note = output.copy(reader, encoding, records);
+            update_spill(&output.store, |spill| {
+                if note.is_some() {
+                    *spill.note.lock() = note;
+                }
                 spill.done.store(true, Ordering::Release);
-            }
-            grown();
+            });
+            (output.grown)();
         };
         let builder = std::thread::Builder::new().name("logs-unpack".to_owned());
         builder.spawn(run).map_err(io_error(path))?;
@@ -212,6 +281,25 @@ impl Store {
 
     pub(crate) fn is_stream(&self) -> bool {
         self.modified.load(Ordering::Relaxed) == STREAM
+    }
+
+    /// Returns whether it is a pipe, or the copy that `qd logs` makes of one for a pane.
+    pub(crate) fn is_pipe(&self) -> bool {
+        let name = self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let process = name.strip_prefix("stdin-").and_then(|rest| rest.strip_suffix(".log"));
+        let is_copy = self.path.starts_with("/proc") || process.is_some_and(|id| id.parse::<u32>().is_ok());
+        self.is_stream() && self.origin.get().is_none() || is_copy
+    }
+
+    /// Returns whether it is a file whose growth is read.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.spill.as_ref().is_none_or(|spill| spill.is_followed)
+    }
+
+    pub(crate) fn is_export(&self) -> bool {
+        self.spill
+            .as_ref()
+            .is_some_and(|spill| spill.is_export.load(Ordering::Relaxed))
     }
 
     /// Returns the last observed length in bytes.
@@ -306,54 +394,105 @@ pub(crate) fn backlog_limit(limit: u64) -> u64 {
     (limit / 2).clamp(MIN_BACKLOG_BYTES, MAX_BACKLOG_BYTES)
 }
 
-/// Decodes and copies input while at most `limit` bytes are stored. Returns the reason if it stopped early.
-fn copy_decoded(
-    input: Box<dyn Read + Send>,
-    encoding: Option<&'static Encoding>,
-    writer: &Spool,
+/// Copies a pipe as lines of text: decompressed, decoded, and with the records of an export unwrapped. Returns a
+/// description of any damaged records.
+pub fn copy_as_lines(input: Box<dyn Read + Send>, output: &mut dyn Write) -> io::Result<Option<String>> {
+    let damage = Mutex::new(None);
+    let report = |text| *damage.lock() = Some(text);
+    RecordReader::new(decode::open(input, None)?).copy(SourceSettings::default(), output, &report)?;
+    Ok(damage.into_inner())
+}
+
+fn update_spill(store: &Weak<Store>, update: impl FnOnce(&Spill)) {
+    if let Some(spill) = store.upgrade().as_deref().and_then(|store| store.spill.as_ref()) {
+        update(spill);
+    }
+}
+
+/// The writer of a store's spool. It fails once the store is dropped, or holds `limit` bytes.
+struct SpoolWriter {
+    store: Weak<Store>,
+    spool: Arc<Spool>,
     limit: u64,
-    more: &dyn Fn(u64) -> bool,
-) -> Option<String> {
-    let mut reader = match decode::open(input, encoding) {
-        Ok(reader) => reader,
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Some("input is truncated; nothing can be read".to_owned());
-        }
-        Err(error) => return Some(format!("cannot read input: {error}")),
-    };
-    let mut buf = vec![0; 256 << 10];
-    let mut total = 0u64;
-    let backlog = backlog_limit(limit);
-    loop {
-        while writer.consumed().is_some_and(|consumed| total > consumed + backlog) {
-            std::thread::sleep(BACKLOG_POLL_INTERVAL);
-            if !more(0) {
-                return None;
+    total: u64,
+    grown: GrowthCallback,
+    /// The reason that a write failed, as a note.
+    failure: Option<String>,
+}
+
+impl SpoolWriter {
+    /// Decodes, unwraps and copies the input. Returns the reason if it stopped early.
+    fn copy(
+        &mut self,
+        input: Box<dyn Read + Send>,
+        encoding: Option<&'static Encoding>,
+        records: Option<SourceSettings>,
+    ) -> Option<String> {
+        let text = match decode::open(input, encoding) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Some("input is truncated; nothing can be read".to_owned());
             }
-        }
-        let got = match reader.read(&mut buf) {
-            Ok(0) => return None,
-            Ok(got) => got,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => {
-                return Some(format!(
-                    "input is truncated or damaged ({error}); only the first {total} bytes were read"
-                ));
-            }
+            Err(error) => return Some(format!("cannot read input: {error}")),
         };
-        let room = usize::try_from(limit - (total - writer.released())).unwrap_or(usize::MAX);
-        let take = got.min(room);
-        if let Err(error) = writer.append(&buf[..take]) {
-            return Some(format!("cannot unpack more than {total} bytes: {error}"));
+        let reader = if records.is_some() {
+            RecordReader::new(text)
+        } else {
+            RecordReader::verbatim(text)
+        };
+        let store = self.store.clone();
+        update_spill(&store, |spill| {
+            spill.is_export.store(reader.is_export(), Ordering::Relaxed)
+        });
+        let report = |text| update_spill(&store, |spill| *spill.note.lock() = Some(text));
+        let error = reader.copy(records.unwrap_or_default(), self, &report).err()?;
+        let total = self.total;
+        let damage = || format!("input is truncated or damaged ({error}); only the first {total} bytes were read");
+        Some(self.failure.take().unwrap_or_else(damage))
+    }
+
+    /// Makes more bytes readable. Fails if the store is gone.
+    fn publish(&self, added: u64) -> io::Result<()> {
+        let store = self.store.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
+        store.len.fetch_add(added, Ordering::Release);
+        (self.grown)();
+        Ok(())
+    }
+
+    fn fail(&mut self, note: String) -> io::Result<usize> {
+        self.failure.get_or_insert(note);
+        Err(io::ErrorKind::StorageFull.into())
+    }
+}
+
+impl Write for SpoolWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let (total, limit) = (self.total, self.limit);
+        let room = usize::try_from(limit - (total - self.spool.released())).unwrap_or(usize::MAX);
+        let count = bytes.len().min(room);
+        if let Err(error) = self.spool.append(&bytes[..count]) {
+            return self.fail(format!("cannot unpack more than {total} bytes: {error}"));
         }
-        total += take as u64;
-        if !more(take as u64) {
-            return None;
-        }
-        if take < got {
-            return Some(format!(
+        self.total += count as u64;
+        self.publish(count as u64)?;
+        if count < bytes.len() {
+            return self.fail(format!(
                 "input unpacks to more than {limit} bytes; the rest was not read"
             ));
         }
+        let backlog = backlog_limit(limit);
+        while self
+            .spool
+            .consumed()
+            .is_some_and(|consumed| self.total > consumed + backlog)
+        {
+            std::thread::sleep(BACKLOG_POLL_INTERVAL);
+            self.publish(0)?;
+        }
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

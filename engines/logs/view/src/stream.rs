@@ -180,6 +180,9 @@ impl View {
 
     /// Visits the rows of all sources, merged by time.
     fn walk(&self, cancelled: &dyn Fn() -> bool, each: Visitor<'_>) -> Result<()> {
+        if self.shared().sources().len() > 1 {
+            self.put_in_order(cancelled)?;
+        }
         self.build_index(cancelled)?;
         let (shared, snapshot) = (self.shared(), self.snapshot());
         let progress = self.start_progress(if snapshot.filtered {

@@ -342,6 +342,8 @@ pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
             view.follow_rotation(source);
             changed = true;
         }
+        // A command orders its sources itself, before it reads them.
+        changed |= !view.is_for_queries && !view.is_for_following && view.put_in_order(source);
         changed |= view.apply_retention(source);
         if changed && woken.elapsed() >= WAKE_INTERVAL {
             view.wake_workers();

@@ -22,7 +22,7 @@ use qd_logs_view::Pattern;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
-    args::{InputArgs, OutputFormat, QueryArgs},
+    args::{InputArgs, OutputFormat, QueryArgs, ReadingArgs},
     input::EXIT_INCOMPLETE,
     operands::{self, Operands},
     show_args::{ShowArgs, TailLength},
@@ -163,12 +163,12 @@ fn regex_term(regex: &str) -> String {
 }
 
 /// Copies a pipe to a file without a name, which no exit can leave behind.
-fn spool(input: File) -> io::Result<File> {
+fn spool(input: File, reading: &ReadingArgs) -> io::Result<File> {
     let file = tempfile::tempfile()?;
-    let copy = file.try_clone()?;
+    let (copy, mode) = (file.try_clone()?, view::CopyMode::new(reading));
     std::thread::Builder::new()
         .name("stdin".to_owned())
-        .spawn(move || view::copy_input(input, copy))?;
+        .spawn(move || view::copy_input(input, copy, mode))?;
     Ok(file)
 }
 
@@ -196,7 +196,9 @@ fn open(cli: &Cli, args: &ShowArgs, operands: &Operands) -> Result<(), Failure> 
             locations.push(view::location(cli, path)?);
             continue;
         };
-        let file = input.and_then(spool).context(format_args!("cannot read {name}"))?;
+        let file = input
+            .and_then(|input| spool(input, &args.reading))
+            .context(format_args!("cannot read {name}"))?;
         names.push(name.to_owned());
         locations.push(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
         spools.push(file);

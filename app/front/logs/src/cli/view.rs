@@ -25,7 +25,7 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     let mut copying = None;
     for p in &a.paths {
         paths.push(if p == "-" {
-            let (path, copy) = spool()?;
+            let (path, copy) = spool(CopyMode::new(&a.reading))?;
             copying = Some(copy);
             path.to_string_lossy().into_owned()
         } else {
@@ -102,7 +102,7 @@ fn absolute(path: &str) -> Result<String, Failure> {
 }
 
 /// Starts a thread that copies standard input to a private file.
-fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
+fn spool(mode: CopyMode) -> Result<(PathBuf, JoinHandle<()>), Failure> {
     if std::io::stdin().is_terminal() {
         return Err(Failure::usage("cannot view standard input: it is a terminal"));
     }
@@ -116,7 +116,7 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
     if let Ok(tty) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
         rustix::stdio::dup2_stdin(&tty).context("/dev/tty")?;
     }
-    let copy = move || copy_input(File::from(input), file);
+    let copy = move || copy_input(File::from(input), file, mode);
     let copying = std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(copy)
@@ -124,40 +124,69 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
     Ok((path, copying))
 }
 
-/// Copies until end of input. At the size limit or an error, it appends a line with the reason, which the pane shows.
-pub(super) fn copy_input(from: File, mut to: File) {
-    copy_with_notice(from, &mut to, SPOOL_LIMIT);
+/// How a pipe is copied. The pane reads the copy while it grows, so it cannot convert it.
+#[derive(Clone, Copy)]
+pub(super) enum CopyMode {
+    /// Decompressed and decoded, with the records of an export unwrapped.
+    Lines,
+    Verbatim,
 }
 
-fn copy_with_notice(from: impl Read, to: &mut File, limit: u64) {
-    if let Err(error) = copy_up_to(from, to, limit) {
-        let notice = format!("qd: the rest of standard input was not read: {error}");
-        if to.write_all(format!("\n{notice}\n").as_bytes()).is_err() {
-            let _closed = writeln!(io::stderr(), "{notice}");
+impl CopyMode {
+    pub(super) fn new(reading: &ReadingArgs) -> CopyMode {
+        if reading.get("format").or(reading.get("encoding")).is_some() {
+            CopyMode::Verbatim
+        } else {
+            CopyMode::Lines
         }
     }
 }
 
-fn copy_up_to(mut from: impl Read, to: &mut File, limit: u64) -> io::Result<()> {
-    let (mut remaining, mut buffer) = (limit, vec![0; 128 * 1024]);
-    loop {
-        let length = match from.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            result => result? as u64,
-        };
-        let (offset, kept) = (to.stream_position()?, length.min(remaining));
+/// Copies until end of input. At the size limit or an error, it appends a line with the reason, which the pane shows.
+pub(super) fn copy_input(from: File, mut to: File, mode: CopyMode) {
+    copy_with_notice(from, &mut to, SPOOL_LIMIT, mode);
+}
+
+fn copy_with_notice(mut from: impl Read + Send + 'static, to: &mut File, limit: u64, mode: CopyMode) {
+    let mut output = LimitedFile { file: to, limit };
+    let result = match mode {
+        CopyMode::Lines => qd_logs_view::copy_as_lines(Box::new(from), &mut output),
+        CopyMode::Verbatim => io::copy(&mut from, &mut output).map(|_| None),
+    };
+    let notice = match result {
+        Ok(None) => return,
+        Ok(Some(damage)) => format!("qd: standard input: {damage}"),
+        Err(error) => format!("qd: the rest of standard input was not read: {error}"),
+    };
+    if to.write_all(format!("\n{notice}\n").as_bytes()).is_err() {
+        let _closed = writeln!(io::stderr(), "{notice}");
+    }
+}
+
+/// A file that grows to at most `limit` bytes, and keeps space for a notice.
+struct LimitedFile<'a> {
+    file: &'a mut File,
+    limit: u64,
+}
+
+impl Write for LimitedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let offset = self.file.stream_position()?;
+        let kept = self.limit.saturating_sub(offset).min(bytes.len() as u64);
+        if kept == 0 {
+            return Err(io::Error::other(format!("the limit is {}", qd_core::Bytes(self.limit))));
+        }
         // Reserves space for the notice, where the file system can.
         if let Err(full @ (Errno::NOSPC | Errno::DQUOT)) =
-            fallocate(&*to, FallocateFlags::KEEP_SIZE, offset, kept + NOTICE_BYTES)
+            fallocate(&*self.file, FallocateFlags::KEEP_SIZE, offset, kept + NOTICE_BYTES)
         {
             return Err(full.into());
         }
-        to.write_all(&buffer[..kept as usize])?;
-        if kept < length {
-            return Err(io::Error::other(format!("the limit is {}", qd_core::Bytes(limit))));
-        }
-        remaining -= kept;
+        self.file.write(&bytes[..kept as usize])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -169,7 +198,7 @@ mod tests {
     fn only_input_beyond_the_limit_ends_with_a_notice() {
         let copy = |limit| {
             let mut file = tempfile::tempfile().unwrap();
-            copy_with_notice(&b"one\ntwo\n"[..], &mut file, limit);
+            copy_with_notice(&b"one\ntwo\n"[..], &mut file, limit, CopyMode::Lines);
             file.rewind().unwrap();
             io::read_to_string(file).unwrap()
         };

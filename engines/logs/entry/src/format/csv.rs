@@ -8,9 +8,9 @@ use smallvec::SmallVec;
 
 use super::fields::{Field, FieldValue, MAX_FIELDS, Parsed, typed_with_units};
 use super::header::{self, LevelRule};
-use super::level::{self, ERROR, INFO, UNKNOWN, WARN};
-use super::{Lookup, Quick, Shape, http};
-use crate::stamp::{self, Stamp};
+use super::level::{self, ERROR, INFO, Level, UNKNOWN, WARN};
+use super::{Lookup, Quick, Shape, http, message};
+use crate::stamp::{self, Stamp, Zone};
 
 #[derive(Debug, Clone)]
 pub(super) struct Cell {
@@ -80,6 +80,10 @@ pub(super) struct Columns {
     pub level: Option<usize>,
     pub status: Option<usize>,
     pub message: Option<usize>,
+    /// Whether the message is read as a program's own line. It is not if the user chose the format.
+    pub has_wrapped_lines: bool,
+    /// Whether times without a zone are in UTC.
+    pub is_utc: bool,
     /// The decimal mark of each column, if its numbers need [`local_number`].
     pub decimal_marks: Vec<Option<char>>,
 }
@@ -111,7 +115,28 @@ impl Columns {
             [] => stamp::parse(text(time)),
             date => stamp::parse(&Vec::from_iter(date.iter().chain([time]).map(text)).join(&b' ')),
         };
-        found.map(|(stamp, _)| stamp)
+        let (mut stamp, _) = found?;
+        if self.is_utc && stamp.zone == Zone::Unstated {
+            stamp.zone = Zone::Offset(0);
+        }
+        Some(stamp)
+    }
+
+    /// Returns the level that a row's message would have in a file.
+    fn wrapped_level(&self, line: &[u8], row: &[Cell]) -> Option<Level> {
+        let cell = row.get(self.message.filter(|_| self.has_wrapped_lines)?)?;
+        let mut text = Cow::Borrowed(&line[cell.span.clone()]);
+        if cell.is_quoted && memchr(b'"', &text).is_some() {
+            text = Cow::Owned(crate::decode::text(&text).replace("\"\"", "\"").into_bytes());
+        }
+        let quick = message::wrapped(None, &text);
+        let status = || http::may_have_status(&text, 1).then(|| http::status(&text)).flatten();
+        match (quick.level, quick.shape) {
+            (..ERROR | UNKNOWN, Shape::Crash(_)) => Some(ERROR),
+            (UNKNOWN, _) => status().map(level::status),
+            (INFO | WARN, _) if status() >= Some(500) => Some(ERROR),
+            (stated, _) => Some(stated),
+        }
     }
 
     pub(super) fn quick(&self, line: &[u8], following: &[u8]) -> Option<Quick> {
@@ -128,7 +153,10 @@ impl Columns {
             let message = text(self.message.or(self.time.map(|time| time + 1)));
             message.map_or(UNKNOWN, |text| header::level(text, LevelRule::Strict))
         };
-        let level = match (text(self.level).map_or_else(in_message, super::user::level), status) {
+        let known = |level: Level| (level != UNKNOWN).then_some(level);
+        let stated = text(self.level).map(super::user::level);
+        let level = crate::records::combined_level(stated.and_then(known), self.wrapped_level(&line, &row));
+        let level = match (level.or(stated).unwrap_or_else(in_message), status) {
             (UNKNOWN, Some(status)) => level::status(status),
             (INFO | WARN, Some(500..)) => ERROR,
             (stated, _) => stated,
@@ -198,13 +226,18 @@ impl Columns {
             span: Some(cell.span.clone()),
         }));
         let message = self.message.and_then(|column| fields.get(column));
-        Parsed {
+        let parsed = Parsed {
             body: message.and_then(|field| field.span.clone()).unwrap_or(0..line.len()),
             unescaped: message.and_then(|field| match &field.value {
                 FieldValue::Str(Cow::Owned(text)) => Some(text.clone()),
                 _ => None,
             }),
             fields,
+        };
+        if self.has_wrapped_lines && self.message.is_some() {
+            message::with_record(parsed, line)
+        } else {
+            parsed
         }
     }
 }

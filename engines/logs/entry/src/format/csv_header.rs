@@ -6,6 +6,7 @@ use super::csv::{Columns, cells, local_number};
 use super::fields::{FieldValue, MAX_FIELDS, typed_with_units};
 use super::level::{self, UNKNOWN};
 use super::{Family, Format, SampleLine, message};
+use crate::records::catalog::{CATALOG, is_named};
 use crate::stamp::{self, Missing, Stamp};
 
 /// The number of lines that may precede the header.
@@ -87,13 +88,34 @@ impl Sample {
 
     /// Returns the columns that have one of these names.
     fn named(&self, names: &'static str) -> impl Iterator<Item = usize> {
-        let is_same = |text: &str, name: &str| {
-            let letters = text.bytes().filter(u8::is_ascii_alphanumeric);
-            letters.map(|c| c.to_ascii_lowercase()).eq(name.bytes())
-        };
         names
             .split(' ')
-            .filter_map(move |name| self.header.iter().position(|text| is_same(text, name)))
+            .filter_map(move |name| self.header.iter().position(|text| is_named(text, name)))
+    }
+
+    /// Returns the columns that have one of the names that log stores export.
+    fn exported(&self, names: &'static [String]) -> impl Iterator<Item = usize> {
+        names
+            .iter()
+            .filter_map(move |name| self.header.iter().position(|text| is_named(text, name)))
+    }
+
+    /// Finds the roles that only the exports of log stores have, and reads the message as a line of a log.
+    fn find_export_roles(&self, columns: &mut Columns) {
+        let is_text = |column: &usize| self.is_mostly(*column, |text| text.parse::<f64>().is_err());
+        // Splunk's `_raw` is the whole line, of which other columns are parts.
+        let raw = self.header.iter().position(|name| name == "_raw");
+        columns.message = (raw.or(columns.message)).or_else(|| self.exported(&CATALOG.names.message).find(is_text));
+        let has_words = |column: &usize| self.is_mostly(*column, |text| level::word(text.as_bytes()).is_some());
+        columns.level = self.exported(&CATALOG.names.level).find(has_words).or(columns.level);
+        columns.has_wrapped_lines = true;
+        // CloudWatch Logs Insights exports UTC without saying so.
+        let is_insights = self
+            .header
+            .iter()
+            .any(|name| matches!(&**name, "@message" | "@logStream"));
+        let time = columns.time.and_then(|column| self.header.get(column));
+        columns.is_utc = is_insights || time.is_some_and(|name| name.contains("UTC"));
     }
 
     fn irregular_rows(&self) -> usize {
@@ -252,6 +274,9 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
     let sample = Sample { header, rows };
     (choice == Choice::Explicit || sample.has_header()).then(|| {
         sample.find_roles(&mut columns);
+        if choice == Choice::Detected {
+            sample.find_export_roles(&mut columns);
+        }
         (columns, sample)
     })
 }

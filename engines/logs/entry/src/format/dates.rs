@@ -10,6 +10,28 @@ const MAX_CHANGE_DELAY: i64 = 2 * DAY;
 /// The number of characters of a line that a warning quotes.
 const MAX_QUOTE_CHARS: usize = 32;
 
+/// The order of a source's entries by time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EntryOrder {
+    /// No entry is older than the one before it.
+    OldestFirst,
+    /// Nearly every change of the time is a step back.
+    NewestFirst,
+    /// Some are.
+    Mixed,
+}
+
+fn entry_order(times: &[i64]) -> EntryOrder {
+    let backward = times.windows(2).filter(|pair| pair[1] < pair[0]).count();
+    let forward = times.windows(2).filter(|pair| pair[1] > pair[0]).count();
+    match backward {
+        0 => EntryOrder::OldestFirst,
+        // One late line does not reverse a log. An export of several streams steps forward once for each.
+        2.. if forward * 4 <= backward => EntryOrder::NewestFirst,
+        _ => EntryOrder::Mixed,
+    }
+}
+
 pub(super) fn quote(text: &[u8]) -> String {
     let text = crate::decode::text(text);
     let start: String = text.chars().take(MAX_QUOTE_CHARS).collect();
@@ -145,13 +167,20 @@ pub(super) fn settle<'a>(
     });
     profile.warnings.extend(zone_warning);
 
-    stamps.retain(|(stamp, _)| stamp.numeric.is_some());
+    let zoned = stamps.iter().filter(|(stamp, _)| stamp.zone != Zone::Unstated).count();
+    profile.has_zone = (!stamps.is_empty()).then_some(zoned * 2 > stamps.len());
+
+    let mut numeric = stamps.clone();
+    numeric.retain(|(stamp, _)| stamp.numeric.is_some());
     let fixed = match profile.names[0].as_str() {
         "spark" => Some(DateOrder::YearFirst),
         "logcat" => Some(DateOrder::MonthFirst),
         _ => None,
     };
-    let (order, warning) = date_order(&stamps, reading.date_order.or(fixed), reading, modified);
+    let (order, warning) = date_order(&numeric, reading.date_order.or(fixed), reading, modified);
     profile.date_order = order;
     profile.warnings.extend(warning);
+
+    let mut resolver = Resolver::new(reading.zone.clone(), order, modified);
+    profile.order = entry_order(&Vec::from_iter(stamps.iter().map(|(stamp, _)| resolver.resolve(stamp))));
 }

@@ -52,6 +52,10 @@ pub struct Profile {
     pub date_order: DateOrder,
     /// The part that the timestamps omit; `None` if there are no timestamps.
     pub missing: Option<Missing>,
+    /// Whether most timestamps have a zone; `None` if there are no timestamps.
+    pub has_zone: Option<bool>,
+    /// The order of the sample's entries.
+    pub order: dates::EntryOrder,
     /// Warnings about possible misreadings, each with its fix.
     pub warnings: Vec<String>,
 }
@@ -76,6 +80,8 @@ impl Profile {
             has_postgres: false,
             date_order: DateOrder::default(),
             missing: None,
+            has_zone: None,
+            order: dates::EntryOrder::OldestFirst,
             warnings: Vec::new(),
         }
     }
@@ -403,7 +409,7 @@ pub fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modified: i64
         },
     };
     warnings.extend(crate::decode::legacy_warning(lines.iter().map(|line| line.text)));
-    if is_json_document(&lines) && reading.format.is_none() && profile.names[0] != "json" {
+    if is_json_document(&lines) && reading.format.is_none() && profile.names[0] == "plain" {
         warnings.push(
             "JSON input is not one record per line, so its fields are not parsed: pipe it through jq -c".to_owned(),
         );

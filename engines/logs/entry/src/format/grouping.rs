@@ -68,6 +68,12 @@ impl EntryState {
         }
     }
 
+    /// Returns the offset of the entry's first line, if it can be continued.
+    #[inline]
+    pub fn start(&self) -> Option<u64> {
+        self.end.checked_sub(super::MAX_TRACE_BYTES)
+    }
+
     /// Whether the line is a further part of this message of PostgreSQL.
     #[inline]
     pub(super) fn has_detail(&self, line: &[u8]) -> bool {

@@ -182,3 +182,14 @@ pub(super) fn with_fields<'a>(mut parsed: Parsed<'a>, line: &'a str) -> Parsed<'
     parsed.fields.append(&mut inner);
     parsed
 }
+
+/// As [`with_fields`], and makes the message of a JSON body the entry's.
+pub(super) fn with_record<'a>(parsed: Parsed<'a>, line: &'a str) -> Parsed<'a> {
+    let mut parsed = with_fields(parsed, line);
+    let body = parsed.body_in(line);
+    if body.starts_with('{') {
+        let message = record::fields(body, &Keys::default()).body_in(body).to_owned();
+        parsed.unescaped = Some(message);
+    }
+    parsed
+}

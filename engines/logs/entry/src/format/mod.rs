@@ -39,7 +39,7 @@ mod postgres;
 mod prefix;
 mod prose;
 mod reader;
-mod record;
+pub(crate) mod record;
 mod special;
 mod statement;
 pub(crate) mod syntax;
@@ -56,13 +56,14 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
+pub use dates::EntryOrder;
 pub use detect::{Profile, SampleLine, detect};
 pub use extract::{Extractor, has_matched};
 pub use fields::{Field, FieldValue, Parsed};
 pub use grouping::EntryState;
 use header::LevelRule;
 use level::Level;
-pub use reader::{CONTINUES, LOOKAHEAD, MAX_ENTRY_BYTES, Reader, may_be_styled};
+pub use reader::{CONTINUES, LOOKAHEAD, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Reader, may_be_styled};
 pub use user::{inline_format, table_format};
 pub(crate) use wrapper::Continuation;
 
@@ -291,6 +292,7 @@ impl Format {
             _ if self.is_extracted(name) => return Lookup::NeedsParse,
             Family::Csv(columns) => match columns.field(line, name) {
                 Some(lookup) => return lookup,
+                None if columns.has_wrapped_lines && columns.message.is_some() => return Lookup::NeedsParse,
                 None => None,
             },
             Family::Template(template) => template.field(line, name),

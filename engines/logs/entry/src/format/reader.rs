@@ -18,8 +18,11 @@ use crate::stamp::{NONE, SECOND};
 
 /// The format number of a line that continues an entry.
 pub const CONTINUES: u8 = u8::MAX;
-/// The lines of an entry start within this many bytes of its first, so that it is in at most two of the viewer's blocks.
+/// The fragments of a split line and the lines of a quoted cell start within this many bytes of their entry, so that they
+/// are in at most two of the viewer's blocks.
 pub const MAX_ENTRY_BYTES: u64 = 64 << 10;
+/// The other lines of an entry, such as those of its stack trace, start within this many bytes of its first.
+pub const MAX_TRACE_BYTES: u64 = 4 << 20;
 /// The number of bytes after a line that its format may look at.
 pub const LOOKAHEAD: usize = 2048;
 /// The number of lines of an entry that do not look like a stack trace. More are taken for a change to plain text.
@@ -138,6 +141,9 @@ impl Reader {
     pub fn read(&mut self, line: &[u8], following: &[u8], offset: u64, may_be_styled: bool) -> u8 {
         let line = &*normalise(line, may_be_styled);
         let is_open = offset < self.entry.end;
+        if self.entry.is_partial && offset + (MAX_TRACE_BYTES - MAX_ENTRY_BYTES) >= self.entry.end {
+            self.entry.is_partial = false;
+        }
         if is_open && std::mem::take(&mut self.entry.takes_next_line) {
             self.entry.takes_next_line = super::mysql::precedes_user(line);
             return CONTINUES;
@@ -166,7 +172,7 @@ impl Reader {
         if role == Role::Continuation && !(time != NONE && self.profile.has_requests && http::status(line).is_some()) {
             return CONTINUES;
         }
-        self.start(number, &quick, time, line, offset + MAX_ENTRY_BYTES);
+        self.start(number, &quick, time, line, offset + MAX_TRACE_BYTES);
         if let Role::Crash(section) = role {
             self.entry.mark_crash(section);
         }
@@ -189,7 +195,7 @@ impl Reader {
     #[inline]
     fn read_text(&mut self, line: &[u8], following: &[u8], offset: u64) -> u8 {
         let (level_first, plain) = (self.profile.tried, self.profile.formats.len() - 1);
-        let (is_open, end) = (offset < self.entry.end, offset + MAX_ENTRY_BYTES);
+        let (is_open, end) = (offset < self.entry.end, offset + MAX_TRACE_BYTES);
         self.entry.is_partial = false;
         if self.profile.has_comments && line.starts_with(b"#") || is_open && self.entry.has_detail(line) {
             return CONTINUES;

@@ -8,7 +8,7 @@ use crate::entry::units;
 use crate::stamp::{self, Stamp};
 
 /// Keys of the time. In each of these lists, the earlier key wins.
-const TIME: [&str; 31] = [
+pub(crate) const TIME: [&str; 31] = [
     "@timestamp",
     "timestamp",
     "__REALTIME_TIMESTAMP",
@@ -41,7 +41,7 @@ const TIME: [&str; 31] = [
     "log_time",
     "created",
 ];
-const LEVEL: [&str; 23] = [
+pub(crate) const LEVEL: [&str; 23] = [
     "level_name",
     "levelname",
     "level",
@@ -66,7 +66,7 @@ const LEVEL: [&str; 23] = [
     "severityNumber",
     "s",
 ];
-const BODY: [&str; 16] = [
+pub(crate) const BODY: [&str; 17] = [
     "message",
     "msg",
     "MESSAGE",
@@ -83,6 +83,7 @@ const BODY: [&str; 16] = [
     "@mt",
     "RenderedMessage",
     "MessageTemplate",
+    "textPayload",
 ];
 
 /// The usual keys of a source's records, as dotted names. A key is empty if the sample had none.
@@ -95,7 +96,7 @@ pub(crate) struct Keys {
 }
 
 pub(super) fn is_message_key(key: &str) -> bool {
-    BODY.contains(&key) || key == "textPayload"
+    BODY.contains(&key)
 }
 
 impl Keys {
@@ -201,7 +202,8 @@ fn read_time(line: &[u8], key: &str, raw: &[u8]) -> Option<Stamp> {
     Some(stamp)
 }
 
-fn read_level(line: &[u8], key: &str, raw: &[u8]) -> Level {
+/// Returns the level in the raw value of a key of [`LEVEL`].
+pub(crate) fn read_level(line: &[u8], key: &str, raw: &[u8]) -> Level {
     let text = unquoted(raw);
     let is_gelf = || matches!(text, [b'0'..=b'7']) && json::find(line, [b"short_message", b""])[0].is_some();
     let numbers = match key {

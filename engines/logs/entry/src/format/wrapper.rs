@@ -35,6 +35,10 @@ impl Format {
         }
     }
 
+    pub(crate) fn is_trace_line(&self, line: &[u8]) -> bool {
+        super::trace::is_trace(&self.payload(line))
+    }
+
     fn fragment(&self, line: &[u8]) -> Option<Fragment> {
         match self.0.family {
             Family::Cri => container::cri_fragment(line),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use qd_core::Severity;
-use qd_logs_entry::internal::{MAX_ENTRY_BYTES, Missing, NONE, Profile, Reader};
+use qd_logs_entry::internal::{MAX_TRACE_BYTES, Missing, NONE, Profile, Reader};
 use qd_logs_entry::{Error, Result};
 
 use crate::block::{BLOCK, Lines};
@@ -122,7 +122,7 @@ impl Cursor {
 
     /// Returns whether it is a stream or an archive, all of which has arrived.
     pub(super) fn has_ended(&self) -> bool {
-        self.store.spill.is_some() && !self.index.is_unpacking
+        self.store.spill.as_ref().is_some_and(|spill| !spill.is_followed) && !self.index.is_unpacking
     }
 
     pub(super) fn is_truncated(&self) -> bool {
@@ -223,7 +223,7 @@ impl Cursor {
         if block == 0 {
             self.start_time = first_time(lines);
         }
-        if block_start >= self.restart.1 + MAX_ENTRY_BYTES {
+        if block_start >= self.restart.1 + MAX_TRACE_BYTES {
             self.complete.extend(self.last.take());
             self.restart.1 = block_start;
         }

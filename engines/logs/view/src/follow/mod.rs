@@ -64,6 +64,9 @@ pub struct Follower {
 impl Follower {
     /// Starts at the first entry, or at the selection's tail. A tail waits until streams have delivered their past.
     pub fn new(view: View, selection: Selection) -> Result<Follower> {
+        if view.shared().is_for_following {
+            view.put_in_order(&|| false)?;
+        }
         view.shared().sources().iter().for_each(|source| settle_dates(source));
         let mut follower = Follower {
             view,
@@ -146,7 +149,7 @@ impl Follower {
         let open = self.cursors.iter().filter(|cursor| !cursor.is_closed);
         let known: HashSet<u32> = open.map(|cursor| cursor.source.id).collect();
         for source in sources.iter().filter(|source| !known.contains(&source.id)) {
-            if !source.is_in_place() && !is_stream(source) && !is_compressed(&source.name) {
+            if !source.is_followed() && !is_stream(source) && !is_compressed(&source.name) {
                 source.note("a converted file is read once and not followed".to_owned());
                 shared.changed_soon();
             }

@@ -1,0 +1,135 @@
+//! The layouts that log stores export, from `exports.json`. A test reads the example of each entry there.
+
+use std::sync::LazyLock;
+
+use serde::Deserialize;
+
+use super::value::Object;
+
+/// The catalogue. A test checks that it parses.
+pub(crate) static CATALOG: LazyLock<Catalog> =
+    LazyLock::new(|| serde_json::from_str(include_str!("exports.json")).unwrap_or_default());
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Catalog {
+    pub names: Names,
+    pub(super) envelopes: Vec<Envelope>,
+    pub(super) records: Vec<RecordLayout>,
+    pub(super) lines: Vec<LineLayout>,
+}
+
+/// Names of members and columns, in lower case and without punctuation. In each list, the earlier name wins.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Names {
+    pub time: Vec<String>,
+    pub level: Vec<String>,
+    pub message: Vec<String>,
+    /// The members that name the columns of a table.
+    pub(super) columns: Vec<String>,
+    /// Parts of the names that describe a response, and not its records.
+    pub(super) paging: Vec<String>,
+}
+
+/// A document that contains records.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Envelope {
+    /// The alternative dotted paths of the array of records. Arrays on the way are entered.
+    pub paths: Vec<String>,
+    /// The members that the first record must have, if it is an object.
+    pub requires: Vec<String>,
+    /// Whether the path alone identifies it. Otherwise, without `requires`, the first record must look like an entry.
+    pub accepts_any: bool,
+    /// The members beside the path that become fields of each record. An object contributes its members.
+    pub context: Vec<String>,
+    /// The names of a row's values, if the document has none.
+    pub columns: Vec<String>,
+    /// The members that are set if the store has left out records.
+    pub partial_if: Vec<String>,
+}
+
+/// The layout of one record. All names are dotted paths.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RecordLayout {
+    /// The members that identify it.
+    pub requires: Vec<String>,
+    pub handling: Handling,
+    pub encoding: ValueEncoding,
+    /// The objects whose members move to the top, in this order.
+    pub lift: Vec<String>,
+    /// The members that only the store needs.
+    pub drop: Vec<String>,
+    pub time: Vec<String>,
+    /// Whether times without a zone are in UTC.
+    pub is_utc: bool,
+    pub level: Vec<String>,
+    pub level_scale: LevelScale,
+    /// The members that make the record an error.
+    pub error_if: Vec<String>,
+    /// The members that may hold the program's own line or object.
+    pub message: Vec<String>,
+    /// The members that are shown if there is no message.
+    pub summary: Vec<String>,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Handling {
+    /// Converted inside an array or an envelope, or when indented. As JSON lines it is an ordinary log.
+    #[default]
+    InDocuments,
+    /// Also converted as JSON lines.
+    Always,
+    /// Only put on one line, because a format of its own reads it.
+    Verbatim,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ValueEncoding {
+    #[default]
+    Plain,
+    /// Each value is an array, usually of one element.
+    Lists,
+    /// OpenTelemetry's `AnyValue` and `KeyValue`.
+    Otlp,
+}
+
+/// The meaning of a level that is a number.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum LevelScale {
+    /// Only words are levels.
+    #[default]
+    Words,
+    Syslog,
+    Otlp,
+}
+
+/// Text with one record a line.
+#[derive(Debug, Deserialize)]
+pub(super) struct LineLayout {
+    /// A regex with the groups `time` and `message`, and perhaps `labels`.
+    pub pattern: String,
+    /// A regex for the lines that describe the query. The group `labels` applies to all later records.
+    pub header: String,
+}
+
+/// Returns whether a member's or column's name is `plain` apart from case and punctuation.
+pub(crate) fn is_named(name: &str, plain: &str) -> bool {
+    let letters = name.bytes().filter(u8::is_ascii_alphanumeric);
+    letters.map(|letter| letter.to_ascii_lowercase()).eq(plain.bytes())
+}
+
+/// Returns whether an object has all these members. `a|b` stands for either of two.
+pub(super) fn has_all(object: &Object, paths: &[String]) -> bool {
+    let has_any = |paths: &String| paths.split('|').any(|path| object.get(path).is_some());
+    paths.iter().all(has_any)
+}
+
+impl Catalog {
+    pub(super) fn layout_of(&self, record: &Object) -> Option<&RecordLayout> {
+        self.records.iter().find(|layout| has_all(record, &layout.requires))
+    }
+}

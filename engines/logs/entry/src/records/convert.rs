@@ -1,0 +1,278 @@
+//! Converts one record into a line that the JSON format reads.
+
+use std::sync::LazyLock;
+
+use qd_core::Timestamp;
+
+use super::catalog::{CATALOG, Handling, RecordLayout, ValueEncoding};
+use super::parser::parse_object;
+use super::value::{Json, Object};
+use super::{otlp, roles};
+use crate::format::level::{INFO, Level, WARN, severity};
+use crate::format::record;
+use crate::settings::SourceSettings;
+use crate::stamp::Zone;
+use crate::{Entry, Field, FieldValue, Scanner};
+
+/// The number of records inside each other that are unwrapped, as in a store's, a shipper's and the program's.
+const MAX_NESTING: usize = 4;
+/// The formats of messages are detected again whenever their sample has doubled, up to this size in bytes.
+const MAX_SAMPLE_BYTES: usize = 16 << 10;
+/// Precedes a field of a message if the record has another value of that name.
+const MESSAGE_PREFIX: &str = "text";
+/// The same for a field of the envelope, and for a stated level that the message overrides.
+const STORE_PREFIX: &str = "store";
+
+static UNKNOWN_LAYOUT: LazyLock<RecordLayout> = LazyLock::new(RecordLayout::default);
+
+/// A converter from the records of one log store, such as Elasticsearch's hits, to JSON lines.
+///
+/// A message that is itself a log line contributes the level and the fields that it would have in a file.
+#[derive(Debug)]
+pub struct RecordConverter {
+    settings: SourceSettings,
+    /// The scanner for messages, and the size of the sample from which it was created.
+    scanner: Option<(Scanner, usize)>,
+    sample: Vec<u8>,
+}
+
+impl Default for RecordConverter {
+    fn default() -> Self {
+        RecordConverter::new(SourceSettings::default())
+    }
+}
+
+/// Returns the level of a record and its message. Stores default to info, which must not hide a warning or an error.
+pub(crate) fn combined_level(stated: Option<Level>, in_message: Option<Level>) -> Option<Level> {
+    let is_hidden = stated <= Some(INFO) && in_message >= Some(WARN);
+    if is_hidden { in_message } else { stated.or(in_message) }
+}
+
+fn field_value(field: &Field<'_>, entry: &Entry<'_>) -> Json {
+    let written = field.span.clone().and_then(|span| entry.text().get(span));
+    let printed = field.value.as_ref().text();
+    match field.value {
+        FieldValue::Null => Json::Literal("null".to_owned()),
+        FieldValue::Bool(_) | FieldValue::Int(_) | FieldValue::Uint(_) => Json::Literal(printed.into_owned()),
+        FieldValue::Float(_) => {
+            let number = written.filter(|text| text.parse::<serde_json::Number>().is_ok());
+            Json::Literal(number.unwrap_or(&printed).to_owned())
+        }
+        FieldValue::Duration(_) => Json::Text(written.unwrap_or(&printed).to_owned()),
+        _ => Json::Text(printed.into_owned()),
+    }
+}
+
+/// Moves a layout's members to the top, and removes those that only the store needs.
+fn flatten(record: &mut Object, layout: &RecordLayout) {
+    if layout.encoding == ValueEncoding::Otlp {
+        otlp::simplify_members(record);
+        // Older exporters write unset IDs and empty lists.
+        let is_unset = |value: &Json| {
+            matches!(value, Json::Text(text) if text.is_empty()) || value.as_array().is_some_and(<[Json]>::is_empty)
+        };
+        record.0.retain(|(_, value)| !is_unset(value));
+    }
+    for path in &layout.drop {
+        record.take(path);
+    }
+    for path in &layout.lift {
+        if record.get(path).and_then(Json::as_object).is_some()
+            && let Some(Json::Object(inner)) = record.take(path)
+        {
+            record.merge(inner, path);
+        }
+    }
+    if layout.encoding == ValueEncoding::Lists {
+        for (_, value) in &mut record.0 {
+            if let Some([only]) = value.as_array() {
+                *value = only.clone();
+            }
+        }
+    }
+}
+
+/// Makes the time at `path` the one that the JSON format reads.
+fn set_time(record: &mut Object, path: &str, is_utc: bool) {
+    let Some((text, stamp)) = record.get(path).and_then(roles::timestamp) else {
+        return;
+    };
+    let lacks_zone = stamp.zone == Zone::Unstated && (is_utc || path.contains("UTC"));
+    if !lacks_zone && roles::usual_time(record) == Some(path) {
+        return;
+    }
+    let time = Json::Text(if lacks_zone {
+        format!("{text} UTC")
+    } else {
+        text.to_owned()
+    });
+    if let Some(other) = record.take("@timestamp").filter(|_| path != "@timestamp") {
+        record.add(format!("{MESSAGE_PREFIX}.@timestamp"), other, MESSAGE_PREFIX);
+    }
+    record.prepend("@timestamp", time);
+}
+
+fn set_level(record: &mut Object, level: Level) {
+    let Some(name) = severity(level).map(|severity| severity.name()) else {
+        return;
+    };
+    let written = record.scalar("level");
+    if written.is_some_and(|text| record::read_level(b"", "level", text.as_bytes()) == level) {
+        return;
+    }
+    if let Some(other) = record.take("level") {
+        record.add(format!("{STORE_PREFIX}.level"), other, STORE_PREFIX);
+    }
+    record.prepend("level", Json::Text(name.to_owned()));
+}
+
+fn set_message(record: &mut Object, text: String) {
+    if let Some(other) = record.take("message").filter(Json::is_set) {
+        record.add(format!("{STORE_PREFIX}.message"), other, STORE_PREFIX);
+    }
+    record.prepend("message", Json::Text(text));
+}
+
+impl RecordConverter {
+    pub(super) fn new(settings: SourceSettings) -> Self {
+        RecordConverter {
+            settings,
+            scanner: None,
+            sample: Vec::new(),
+        }
+    }
+
+    /// Appends the line for a record, with its line feed. Returns false, and appends nothing, if `record` is not a
+    /// JSON object within the limits on depth and size.
+    #[must_use]
+    pub fn convert(&mut self, record: &[u8], out: &mut Vec<u8>) -> bool {
+        let record = parse_object(record);
+        record
+            .map(|record| self.write(record, &Object::default(), out))
+            .is_some()
+    }
+
+    /// Appends the line for a record, unless it is empty. `context` has the fields of its envelope.
+    pub(super) fn write(&mut self, mut record: Object, context: &Object, out: &mut Vec<u8>) {
+        let layout = CATALOG.layout_of(&record);
+        if layout.is_none_or(|layout| layout.handling != Handling::Verbatim) {
+            let level = self.unwrap(&mut record, context, 0);
+            if roles::usual_time(&record).is_none()
+                && let Some(name) = roles::unusual_time(&record).map(str::to_owned)
+            {
+                set_time(&mut record, &name, false);
+            }
+            // The JSON format prefers one key for a whole source, so all records of a store get the same.
+            if let Some(level) = level.filter(|_| layout.is_some() || level != roles::usual_level(&record)) {
+                set_level(&mut record, level);
+            }
+        }
+        if !record.0.is_empty() {
+            record.write(out);
+            out.push(b'\n');
+        }
+    }
+
+    /// Flattens a record, adds the fields of its message, and returns its level.
+    fn unwrap(&mut self, record: &mut Object, context: &Object, depth: usize) -> Option<Level> {
+        let layout = CATALOG.layout_of(record).unwrap_or(&UNKNOWN_LAYOUT);
+        flatten(record, layout);
+        if record.0.is_empty() {
+            return None;
+        }
+        let mut times = layout.time.iter();
+        if let Some(path) = times.find(|path| record.get(path).and_then(roles::timestamp).is_some()) {
+            set_time(record, path, layout.is_utc);
+        }
+        let path = roles::message(record, layout).map(str::to_owned);
+        record.merge(context.clone(), STORE_PREFIX);
+        let stated = roles::stated_level(record, layout);
+        let Some(path) = path else {
+            if let Some(summary) = layout.summary.iter().find_map(|path| record.scalar(path)) {
+                set_message(record, summary.to_owned());
+            }
+            return stated;
+        };
+        combined_level(stated, self.unwrap_message(record, &path, depth))
+    }
+
+    /// Adds the fields of the message at `path`, and returns its level.
+    fn unwrap_message(&mut self, record: &mut Object, path: &str, depth: usize) -> Option<Level> {
+        let inner = match record.get(path).filter(|_| depth < MAX_NESTING)? {
+            Json::Object(inner) => Some(inner.clone()),
+            other => parse_object(other.scalar()?.as_bytes()),
+        };
+        if let Some(mut inner) = inner.filter(|inner| !inner.0.is_empty()) {
+            let level = self.unwrap(&mut inner, &Object::default(), depth + 1);
+            record.take(path);
+            record.merge(inner, MESSAGE_PREFIX);
+            return level;
+        }
+        let text = record.scalar(path)?.to_owned();
+        let (level, mut fields) = self.scan(
+            &text,
+            roles::usual_time(record).is_none() && roles::unusual_time(record).is_none(),
+        );
+        // A line of logfmt is all fields, and one of them is the message.
+        if let Some(message) = fields.take("msg") {
+            record.take(path);
+            record.add("msg".to_owned(), message, MESSAGE_PREFIX);
+        } else if !record::BODY.contains(&path) {
+            record.take(path);
+            set_message(record, text);
+        }
+        record.merge(fields, MESSAGE_PREFIX);
+        level
+    }
+
+    /// Returns the scanner for a message, whose formats are detected from the first messages.
+    fn scanner(&mut self, text: &str) -> &mut Scanner {
+        if self.sample.len() < MAX_SAMPLE_BYTES {
+            self.sample
+                .extend(text.trim_end().bytes().take(MAX_SAMPLE_BYTES).chain([b'\n']));
+            self.scanner.take_if(|(_, sampled)| self.sample.len() >= 2 * *sampled);
+        }
+        let create = || {
+            let now = Timestamp(jiff::Timestamp::now().as_nanosecond() as i64);
+            (
+                Scanner::for_messages(self.settings.clone(), &self.sample, now),
+                self.sample.len(),
+            )
+        };
+        &mut self.scanner.get_or_insert_with(create).0
+    }
+
+    /// Returns the level and the fields that a message would have in a file.
+    fn scan(&mut self, text: &str, needs_time: bool) -> (Option<Level>, Object) {
+        let (mut level, mut fields, mut is_first) = (None, Object::default(), true);
+        self.scanner(text).scan(text.as_bytes(), &mut |scanned| {
+            // A crash may follow the first line.
+            level = combined_level(level, scanned.level().map(|level| level as Level));
+            if !std::mem::take(&mut is_first) {
+                return;
+            }
+            scanned.read(|entry| {
+                let parsed = entry.parsed();
+                let is_whole_line = scanned.format() == "logfmt" && !text.trim_end().contains('\n');
+                let is_needed = |field: &&Field<'_>| match &*field.name {
+                    "msg" => is_whole_line,
+                    name => name != "statement" && !record::BODY.contains(&name) && name != "level",
+                };
+                let members = parsed.fields.iter().filter(is_needed);
+                fields
+                    .0
+                    .extend(members.map(|field| (field.name.to_string(), field_value(field, entry))));
+                if let Some(duration) = entry.duration().filter(|_| parsed.get("duration").is_none()) {
+                    let millis = duration.as_nanos() as f64 / 1e6;
+                    fields
+                        .0
+                        .push(("duration".to_owned(), Json::Text(format!("{millis}ms"))));
+                }
+                if let Some(time) = entry.time().filter(|_| needs_time) {
+                    fields.prepend("@timestamp", Json::Text(time.to_string()));
+                }
+            });
+        });
+        (level, fields)
+    }
+}

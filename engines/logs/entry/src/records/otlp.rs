@@ -1,0 +1,51 @@
+//! Removes the type tags of OpenTelemetry's JSON encoding.
+
+use super::catalog::is_named;
+use super::value::{Json, Object};
+
+/// Returns the object that a list such as `[{"key": "a", "value": 1}]` stands for. `label` is the member with the name.
+pub(super) fn from_pairs(items: &[Json], label: &str) -> Option<Object> {
+    let member = |item: &Json| {
+        let pair = item.as_object()?;
+        let value = pair.get("value").cloned();
+        let value = value.or_else(|| (pair.0.len() == 1).then(|| Json::Literal("null".to_owned())));
+        Some((pair.scalar(label)?.to_owned(), value?))
+    };
+    items.iter().map(member).collect::<Option<_>>().map(Object)
+}
+
+/// Replaces each `AnyValue` by its value, and each list of `KeyValue` by an object.
+pub(super) fn simplify(value: &mut Json) {
+    match value {
+        Json::Array(items) => match from_pairs(items, "key").filter(|_| !items.is_empty()) {
+            Some(mut object) => {
+                simplify_members(&mut object);
+                *value = Json::Object(object);
+            }
+            None => items.iter_mut().for_each(simplify),
+        },
+        Json::Object(object) => match untagged(object) {
+            Some(inner) => {
+                *value = inner;
+                simplify(value);
+            }
+            None => simplify_members(object),
+        },
+        Json::Literal(_) | Json::Text(_) => {}
+    }
+}
+
+pub(super) fn simplify_members(object: &mut Object) {
+    object.0.iter_mut().for_each(|(_, value)| simplify(value));
+}
+
+fn untagged(object: &Object) -> Option<Json> {
+    let [(tag, value)] = &object.0[..] else { return None };
+    let is_one_of = |tags: &[&str]| tags.iter().any(|plain| is_named(tag, plain));
+    match value {
+        // 64-bit integers are written as strings.
+        Json::Text(digits) if is_one_of(&["intvalue"]) => Some(Json::Literal(digits.parse::<i64>().ok()?.to_string())),
+        Json::Object(list) if is_one_of(&["arrayvalue", "kvlistvalue"]) => list.get("values").cloned(),
+        _ => is_one_of(&["stringvalue", "intvalue", "doublevalue", "boolvalue", "bytesvalue"]).then(|| value.clone()),
+    }
+}
