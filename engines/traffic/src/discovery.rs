@@ -425,6 +425,7 @@ pub(crate) fn start(scope: Option<PathBuf>) -> io::Result<mpsc::Receiver<Invento
             systemctl: None,
             ..SamplerConfig::default()
         });
+        sampler.ignore_events();
         let mut discovery = Discovery {
             scope,
             ..Discovery::default()

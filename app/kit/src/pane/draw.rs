@@ -40,7 +40,7 @@ impl<V: View> ResourcePane<V> {
         (self.area, self.cx.due) = (area, None);
         (self.detail_area, self.prompt_area) = (None, None);
         self.cx.height = area.h;
-        self.update();
+        self.update_with_focus(focus);
         self.fills_screen = super::zoom::fills_screen(area, frame.size());
         self.cx.tabs.iter_mut().for_each(|state| state.table.hide());
         let mut canvas = Canvas { frame, theme };

@@ -19,7 +19,7 @@ use qd_mux::Mode;
 use qd_tty::{Rect, Size};
 
 use crate::{
-    Column, Context, InputError, PaneEvent, RowSource, Sort, Tab, TimeCursor, View,
+    Column, Context, Focus, InputError, PaneEvent, RowSource, Sort, Tab, TimeCursor, View,
     context::{DetailState, Modal, TabState},
     format,
     row::sort,
@@ -115,13 +115,17 @@ impl<V: View> ResourcePane<V> {
 
     /// Lets the view collect new data and follow the time cursor.
     pub fn update(&mut self) {
+        self.update_with_focus(Focus::Focused);
+    }
+
+    fn update_with_focus(&mut self, focus: Focus) {
         self.view.update(&mut self.cx);
         let (version, at) = self.cx.time.versioned();
         if std::mem::replace(&mut self.cx.time_version, version) != version {
             self.view.time_changed(at, &mut self.cx);
         }
         self.poll_editor();
-        self.refresh();
+        self.refresh_with_focus(focus);
     }
 
     fn poll_editor(&mut self) {
@@ -139,6 +143,10 @@ impl<V: View> ResourcePane<V> {
 
     /// Applies the view's requests and brings the rows, the selection and the title up to date.
     pub fn refresh(&mut self) {
+        self.refresh_with_focus(Focus::Focused);
+    }
+
+    fn refresh_with_focus(&mut self, focus: Focus) {
         if let Some(text) = self.cx.requested_filter.take()
             && let Err(error) = self.set_filter(&text)
         {
@@ -163,11 +171,12 @@ impl<V: View> ResourcePane<V> {
             self.cx.detail.rewind();
             self.view.selection_changed(&mut self.cx);
         }
-        let current = (
-            qd_os::text::escape_line(&self.view.title(&self.cx)),
-            self.mode(),
-            self.hints(),
-        );
+        // Only the focused pane's hints are shown, and listing them can cost as much as drawing.
+        let hints = match focus {
+            Focus::Focused => self.hints(),
+            Focus::Unfocused => self.announced.2.clone(),
+        };
+        let current = (qd_os::text::escape_line(&self.view.title(&self.cx)), self.mode(), hints);
         if current != self.announced {
             self.cx.emit(PaneEvent::Title(current.0.clone()));
             self.announced = current;

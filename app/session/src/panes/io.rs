@@ -81,7 +81,12 @@ impl Panes {
         let is_live = |pane: &dyn Pane| pane.fd().is_none() && !pane.is_dead();
         let unwatched = self.unwatched.iter().copied();
         let ids = Vec::from_iter(unwatched.filter(|id| self.pane(*id).is_some_and(is_live)));
-        ids.iter().for_each(|id| self.touch(*id));
+        let now = Instant::now();
+        for &id in &ids {
+            if self.get_mut(id).is_some_and(|slot| slot.admit_redraw(now)) {
+                self.touch(id);
+            }
+        }
         ids
     }
 
@@ -89,13 +94,18 @@ impl Panes {
     pub(crate) fn timed_redraws(&self, model: &Model) -> impl Iterator<Item = (PaneId, Instant)> {
         model.placements().into_iter().filter_map(|p| {
             let slot = self.get(p.pane).filter(|slot| slot.crashed.is_none())?;
-            Some((p.pane, slot.pane.due()?))
+            Some((p.pane, slot.redraw_due()?))
         })
     }
 
     pub(crate) fn touch_due(&mut self, model: &Model, now: Instant) {
         let due = Vec::from_iter(self.timed_redraws(model).filter(|(_, at)| now >= *at));
-        due.into_iter().for_each(|(id, _)| self.touch(id));
+        for (id, _) in due {
+            if let Some(slot) = self.get_mut(id) {
+                slot.note_timed_redraw(now);
+            }
+            self.touch(id);
+        }
     }
 
     /// Returns how many bytes a pane that is not typed into may read in its turn.

@@ -13,6 +13,7 @@ mod marks;
 mod opening;
 mod ops;
 mod options;
+mod redraw_limit;
 mod restored;
 mod settle;
 mod slot;

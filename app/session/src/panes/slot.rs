@@ -8,7 +8,13 @@ use std::{
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{FrozenScreen, Pane, Screen, TerminalPane};
 
-use super::{OutputPipe, deferred::Deferred, foreground::ForegroundProgram, settle::IdleTimer};
+use super::{
+    OutputPipe,
+    deferred::Deferred,
+    foreground::ForegroundProgram,
+    redraw_limit::{LOADING_PERIOD, RedrawLimit},
+    settle::IdleTimer,
+};
 
 /// How long a synchronized update may delay drawing.
 const SYNC_LIMIT: Duration = Duration::from_millis(150);
@@ -46,6 +52,7 @@ pub(crate) struct Slot {
     pub(crate) is_chosen: bool,
     pub(super) idle: IdleTimer,
     pub(super) foreground: ForegroundProgram,
+    redraw_limit: Option<RedrawLimit>,
 }
 
 impl Slot {
@@ -53,6 +60,7 @@ impl Slot {
         Self {
             pane,
             frozen: None,
+            redraw_limit: RedrawLimit::for_spec(&spec, Instant::now()),
             spec,
             generation: 1,
             damage: None,
@@ -193,6 +201,25 @@ impl Slot {
     /// Returns whether it has received a key, a paste or a click within about `period`.
     pub(crate) fn has_recent_input(&self, now: Instant, period: Duration) -> bool {
         self.echo_until.is_some_and(|until| now < until + period)
+    }
+
+    /// Returns whether a wake-up draws it now. Otherwise [`Slot::redraw_due`] has the time.
+    pub(super) fn admit_redraw(&mut self, now: Instant) -> bool {
+        let is_within_limit = self.redraw_limit.as_mut().is_none_or(|limit| limit.admit(now));
+        is_within_limit || self.has_recent_input(now, LOADING_PERIOD)
+    }
+
+    /// Lets a timed redraw serve a postponed wake-up as well.
+    pub(super) fn note_timed_redraw(&mut self, now: Instant) {
+        if let Some(limit) = &mut self.redraw_limit {
+            limit.note_redraw(now);
+        }
+    }
+
+    /// Returns when it must be drawn without a further wake-up.
+    pub(super) fn redraw_due(&self) -> Option<Instant> {
+        let postponed = self.redraw_limit.as_ref().and_then(RedrawLimit::due);
+        self.pane.due().into_iter().chain(postponed).min()
     }
 
     /// Returns how much longer a pane's synchronized update may delay drawing.

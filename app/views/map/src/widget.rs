@@ -46,6 +46,8 @@ pub struct ServiceMap {
     selected: usize,
     /// The layout of the last draw.
     layout: Layout,
+    /// The space for which `layout` was chosen.
+    layout_space: Size,
     /// The part of the layout that was drawn.
     viewport: Rect,
     /// The column and row of the pane at which the viewport was drawn.
@@ -74,7 +76,7 @@ impl ServiceMap {
         self.branches = tree::grow(&graph);
         self.graph = graph;
         // A key may arrive before the next draw.
-        self.layout = Layout::fitting(&self.graph, &self.branches, self.viewport.size());
+        self.layout = Layout::fitting(&self.graph, &self.branches, self.layout_space);
         self.selected = 0;
         if let Some(id) = selected {
             self.select(&id);
@@ -172,7 +174,10 @@ impl ServiceMap {
 
         let top = top.min(area.h);
         let body = Rect::new(area.x, area.y + top, area.w, area.h - top);
-        self.layout = Layout::fitting(&self.graph, &self.branches, Size::new(columns, body.h));
+        let space = Size::new(columns, body.h);
+        if std::mem::replace(&mut self.layout_space, space) != space {
+            self.layout = Layout::fitting(&self.graph, &self.branches, space);
+        }
         self.origin = (0, top);
         if !body.is_empty() && !self.branches.is_empty() {
             self.draw_nodes(canvas, body, focus);

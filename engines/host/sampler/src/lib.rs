@@ -112,7 +112,7 @@ pub struct Sampler {
     units: UnitTable,
     cpu_delays: CpuDelays,
     details: Arc<SampleDetails>,
-    /// Absent when the sources are not this machine's.
+    /// Absent when the sources are not this machine's, or events are ignored.
     events: Option<EventWatcher>,
     scope: Option<scope::Scope>,
 }
@@ -171,6 +171,11 @@ impl Sampler {
     /// Removes the limit on sockets, for samples that are not stored.
     pub fn list_all_sockets(&mut self) {
         self.context.lists_all_sockets = true;
+    }
+
+    /// Leaves exits and OOM kills out of the samples. That saves a thread, which wakes for every process that starts.
+    pub fn ignore_events(&mut self) {
+        self.events = None;
     }
 
     /// Returns whether `hidepid` hid other users' processes from the last sample.
