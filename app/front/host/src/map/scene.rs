@@ -131,7 +131,7 @@ impl<'a> SceneBuilder<'a> {
                 .collect(),
             ..Scene::default()
         };
-        scene.graph.edges = self.links.iter().map(edge).collect();
+        scene.graph.edges = self.links.iter().map(|link| self.edge(link)).collect();
         let described = |key: &NodeKey| {
             let NodeKey::Service(entity) = key else { return None };
             let service = self.services.iter().find(|service| service.entity == *entity)?;
@@ -232,6 +232,35 @@ impl<'a> SceneBuilder<'a> {
         self.problems.iter().find(has_step).or_else(of_call).copied()
     }
 
+    /// Returns whether a problem's cause has ceased, and all of its services run.
+    fn is_recovering(&self, problem: Problem<'_>) -> bool {
+        let has_part = |service: &&Service| {
+            let mut steps = problem.diagnosis.steps();
+            steps.any(|step| Some(step) == service.problem.as_ref())
+        };
+        let is_stopped = |service: &Service| service.processes.is_empty() && service.listeners.is_empty();
+        problem.diagnosis.cause.until.is_some() && !self.services.iter().filter(has_part).any(is_stopped)
+    }
+
+    fn edge(&self, link: &Link) -> Edge {
+        let problem = match (link.problem, &link.callee) {
+            (Some(index), _) => self.problems.get(index).copied(),
+            (None, NodeKey::Service(entity)) => {
+                let callee = self.services.iter().find(|service| service.entity == *entity);
+                self.problem_of(&link.callee, callee)
+            }
+            (None, _) => self.problem_of(&link.callee, None),
+        };
+        let is_recovering = problem.is_some_and(|problem| self.is_recovering(problem));
+        let mut edge = Edge::new(link.caller.id(), link.callee.id());
+        edge.is_assumed = link.is_assumed;
+        edge.failure = link.failure.filter(|_| !is_recovering).map(|failure| match failure {
+            CallFailure::Inferred => "errors".to_owned(),
+            _ => failure.as_str().to_owned(),
+        });
+        edge
+    }
+
     fn service_node(&self, key: &NodeKey, service: &Service, profile: &Profile) -> Node {
         let mut node = Node::new(key.id(), &profile.name);
         let is_down = profile.is_down(service);
@@ -280,6 +309,10 @@ impl<'a> SceneBuilder<'a> {
         } else {
             location(service)
         };
+        let problem = self.problem_of(key, Some(service));
+        if is_cause && !is_down && problem.is_some_and(|problem| self.is_recovering(problem)) {
+            mark_recovering(&mut node);
+        }
         node
     }
 
@@ -288,10 +321,11 @@ impl<'a> SceneBuilder<'a> {
             return Node::new(key.id(), "visitors");
         };
         let mut node = Node::new(key.id(), address);
-        let problem = self.problem_of(key, None).map(|problem| problem.diagnosis);
-        if let Some(diagnosis) = problem {
+        if let Some(problem) = self.problem_of(key, None) {
             node.health = Health::Failing;
-            if diagnosis.cause.condition.rule == "no-listener" {
+            if self.is_recovering(problem) {
+                mark_recovering(&mut node);
+            } else if problem.diagnosis.cause.condition.rule == "no-listener" {
                 "nothing listens".clone_into(&mut node.state);
             }
         }
@@ -324,7 +358,7 @@ impl<'a> SceneBuilder<'a> {
         Member {
             service: Some(selection(service, profile, problem)),
             finding: problem.map(|problem| Arc::clone(problem.finding)),
-            is_recovering: problem.is_some_and(|problem| problem.diagnosis.cause.until.is_some()),
+            is_recovering: problem.is_some_and(|problem| self.is_recovering(problem)),
             fields: super::details::fields(service, profile, self.input),
             most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
             panes,
@@ -375,14 +409,9 @@ fn service_for(entity: &Entity, on_map: &[&Entity], all: &Services) -> Service {
     service
 }
 
-fn edge(link: &Link) -> Edge {
-    let mut edge = Edge::new(link.caller.id(), link.callee.id());
-    edge.is_assumed = link.is_assumed;
-    edge.failure = link.failure.map(|failure| match failure {
-        CallFailure::Inferred => "errors".to_owned(),
-        _ => failure.as_str().to_owned(),
-    });
-    edge
+fn mark_recovering(node: &mut Node) {
+    node.health = Health::Affected;
+    "recovering".clone_into(&mut node.state);
 }
 
 /// Returns the kind and the ports of a running service, such as `container :8080`.

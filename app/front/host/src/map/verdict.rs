@@ -77,6 +77,15 @@ fn impact(scene: &Scene, finding: &Finding, input: &Input<'_>) -> String {
         let share = qd_map_view::percent(node.error_share?);
         Some(format!("{share} of {}'s requests fail \u{b7} ", node.name))
     });
+    let has_ceased = |node: &Node| scene.members.get(&node.id).is_some_and(|member| member.is_recovering);
+    if scene
+        .graph
+        .nodes
+        .iter()
+        .any(|node| is_victim(&node.id) && has_ceased(node))
+    {
+        return format!("{}recovering", errors.unwrap_or_default());
+    }
     let age = format::age(input.state.sample.time.since(finding.since).as_secs());
     let bound = if finding.began_earlier { "at least " } else { "" };
     format!("{}for {bound}{age}", errors.unwrap_or_default())
