@@ -110,6 +110,9 @@ type ColumnTexts = HashMap<Pos, Text>;
 
 impl LogView {
     pub(super) fn draw(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) {
+        if focus == Focus::Focused {
+            self.find_writer();
+        }
         let chart_height = self.histogram.as_ref().map_or(0, |_| histogram::height(area.h));
         let header_height = u16::from(!self.layout.shown_columns().is_empty() && area.h - chart_height > 2);
         let top = chart_height + header_height;

@@ -121,6 +121,7 @@ struct LogView {
     /// Whether the lines come from a recording.
     is_replayed: bool,
     service: Option<service::ServiceState>,
+    writer_search: owner::WriterSearch,
     /// Present on a service's tab.
     companion: Option<companion::CompanionState>,
     excerpt: excerpt::ExcerptState,
@@ -210,6 +211,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let view = LogView {
         follower: follower.transpose()?,
         service,
+        writer_search: owner::WriterSearch::default(),
         companion: is_companion.then(|| companion::CompanionState::start(Arc::clone(&context.wake), context.runtime)),
         is_replayed: context.replay.is_some(),
         excerpt: Default::default(),

@@ -1,16 +1,40 @@
 //! Finds the service of this machine that a log belongs to, for the verbs of services.
 
+use std::sync::Arc;
+
 use qd_kit::{
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_logs_view::{is_location, plain};
+use qd_os::blocking::BlockingCall;
+use qd_pane::service_logs::Service;
 use qd_service_logs::JOURNAL;
 
 use super::LogView;
+use crate::services;
 
 /// The start of a line that is searched for the name of a file.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
+
+/// The search for the service that writes files which the user has opened by their paths.
+#[derive(Default)]
+pub(super) struct WriterSearch {
+    /// The paths of the latest search.
+    paths: Vec<String>,
+    call: Option<BlockingCall<Option<String>>>,
+    /// The qualified name that it has found.
+    writer: Option<String>,
+}
+
+/// Returns the qualified name of the service that has all these logs, unless another has one of them too.
+fn only_writer(services: &[Service], paths: &[String]) -> Option<String> {
+    let has_any = |service: &&Service| service.is_listed && paths.iter().any(|path| service.locations.contains(path));
+    match Vec::from_iter(services.iter().filter(has_any))[..] {
+        [only] if paths.iter().all(|path| only.locations.contains(path)) => Some(only.to_string()),
+        _ => None,
+    }
+}
 
 fn local(name: impl Into<String>) -> SelectedService {
     SelectedService::new(ServiceRef::Local(name.into()))
@@ -49,6 +73,28 @@ pub(super) fn service_of(label: Option<&str>, locations: &[String]) -> Option<Se
 }
 
 impl LogView {
+    /// Searches once for the writer of the shown files. That reads all of /proc, so only a focused pane calls it.
+    pub(super) fn find_writer(&mut self) {
+        let search = &mut self.writer_search;
+        if let Some(writer) = search.call.as_ref().and_then(BlockingCall::try_take) {
+            search.writer = writer;
+            search.call = None;
+            // The hints of this draw have already been listed.
+            (self.wake)();
+        }
+        let is_named = self.service.is_some() || self.follower.is_some() || self.is_replayed;
+        let has_stream = self.locations.iter().any(|location| is_location(location));
+        if is_named || has_stream || search.call.is_some() || search.paths == self.locations {
+            return;
+        }
+        search.paths.clone_from(&self.locations);
+        search.writer = None;
+        let (fronts, paths, wake) = (self.feeds.context.fronts, search.paths.clone(), Arc::clone(&self.wake));
+        let find = move || only_writer(&services::discover(fronts).services, &paths);
+        // Without a thread, the lines merely have no verbs.
+        search.call = BlockingCall::start(find, move |_| wake()).ok();
+    }
+
     /// Returns the service of the shown logs. With a source that the user has added, they have none.
     fn owner(&self) -> Option<SelectedService> {
         if let Some(service) = &self.service {
@@ -59,7 +105,9 @@ impl LogView {
             .follower
             .as_ref()
             .and_then(|follower| follower.culprit(&self.locations));
-        service_of(culprit, &self.locations)
+        let search = &self.writer_search;
+        let writer = search.writer.as_deref().filter(|_| search.paths == self.locations);
+        service_of(culprit.or(writer), &self.locations)
     }
 
     /// Returns the service of the selected line, or its unit in the journal of the whole machine.
@@ -82,7 +130,23 @@ impl LogView {
 
 #[cfg(test)]
 mod tests {
+    use qd_pane::service_logs::ServiceKind;
+
     use super::*;
+
+    #[test]
+    fn a_shared_file_has_no_writer() {
+        let paths = |names: &str| Vec::from_iter(names.split(' ').map(str::to_owned));
+        let services = [("shop", "/shop.log /all.log"), ("mail", "/mail.log /all.log")]
+            .map(|(name, logs)| Service::new(ServiceKind::Unit, name, paths(logs)));
+        assert_eq!(
+            only_writer(&services, &paths("/shop.log")).as_deref(),
+            Some("unit/shop")
+        );
+        for shown in ["/all.log", "/shop.log /mail.log", "/shop.log /other.log", "/other.log"] {
+            assert_eq!(only_writer(&services, &paths(shown)), None, "{shown}");
+        }
+    }
 
     #[test]
     fn only_logs_of_this_machine_have_a_service() {
