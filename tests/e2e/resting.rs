@@ -108,6 +108,7 @@ const DISCONNECTED: &[State] = &[
     ("kv pd=127.0.0.1:1", "cannot connect"),
     ("kv redis=./absent.sock", "Cannot tell"),
     ("logs path=container://web", "not found"),
+    ("service service=nonesuch", "Its map appears when it starts"),
 ];
 
 fn session() -> (House, Term) {
