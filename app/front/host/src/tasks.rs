@@ -17,7 +17,11 @@ pub(crate) const MACHINE: TaskFinder = TaskFinder::new(|| find(&sample()));
 /// Adds the units without a process. systemctl can take seconds, which must not delay the other entries.
 pub(crate) const UNITS: TaskFinder = TaskFinder::new(|| {
     let has_systemd = std::path::Path::new("/run/systemd/system").exists();
-    has_systemd.then(|| find(&sample_with_units())).unwrap_or_default()
+    if has_systemd {
+        find(&sample_with_units())
+    } else {
+        Vec::new()
+    }
 });
 pub(crate) const TASKS: Tasks = Tasks::new(list);
 

@@ -26,7 +26,7 @@ use crate::{
 /// The way in which a new pane starts.
 pub(crate) enum Preparation {
     /// It waits behind a placeholder.
-    Later(Slot, PaneState),
+    Later(Box<Slot>, PaneState),
     /// It is opened now.
     Now(PaneSpec, SavedTerminal),
 }
@@ -51,7 +51,7 @@ fn default_title(spec: &PaneSpec, settings: &Settings) -> String {
 fn deferred(spec: PaneSpec, text: &str, reason: Deferred) -> Preparation {
     let mut slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, text)), spec);
     slot.deferred = Some(reason);
-    Preparation::Later(slot, PaneState::Running)
+    Preparation::Later(Box::new(slot), PaneState::Running)
 }
 
 impl Panes {
@@ -64,7 +64,7 @@ impl Panes {
         }
         if is_set(&spec, PaneSpec::SUSPENDED) {
             let placeholder = IdlePane::waiting(&spec.kind, &default_title(&spec, settings));
-            return Preparation::Later(Slot::new(Box::new(placeholder), spec), PaneState::Exited);
+            return Preparation::Later(Box::new(Slot::new(Box::new(placeholder), spec)), PaneState::Exited);
         }
         if spec.kind == RETURNED_LIST && spec.args.contains_key(LIST_FOR) && !settings.is_replay() {
             return deferred(spec, "", Deferred::Lazy);

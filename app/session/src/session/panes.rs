@@ -143,7 +143,7 @@ impl Session {
                 if slot.is_deferred() {
                     self.records.suspend_pipes(id);
                 }
-                return self.install(id, slot, state);
+                return self.install(id, *slot, state);
             }
         };
         let outlet = self.records.connect(id, &spec, &self.settings);

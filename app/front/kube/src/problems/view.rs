@@ -68,6 +68,9 @@ pub(super) struct Destination {
     pub(super) is_restart: bool,
 }
 
+/// A check's result, with the client if one could be created.
+type CheckOutcome = (Option<Client>, Result<Check, Error>);
+
 pub(super) struct ProblemsView {
     spawner: Spawner,
     fronts: Fronts,
@@ -76,7 +79,7 @@ pub(super) struct ProblemsView {
     tabs: Vec<Tab>,
     connection: Connection,
     client: Option<Client>,
-    check: Option<Task<(Option<Client>, Result<Check, Error>)>>,
+    check: Option<Task<CheckOutcome>>,
     check_started: Instant,
     next_check: Instant,
     /// When to check although the tab is not drawn, and the task that wakes the session then. It is `None` if the pane
