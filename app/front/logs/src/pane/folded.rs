@@ -23,13 +23,17 @@ pub(super) struct RepeatGroup {
     is_recent_error: bool,
 }
 
-/// Returns a message without the IDs of processes and connections, as in `sshd[812]`, `pid=812` or nginx's `*41`.
+/// Returns a message without the IDs of processes and connections, as in `sshd[812]`, `pid=812` or nginx's `*41`,
+/// and without numbers that are too long for a port, such as that of an order.
 fn without_ids(message: &str) -> String {
     const BEFORE_IDS: [&str; 6] = ["[", "*", "pid=", "tid=", "cid=", "connection="];
+    const MAX_PORT_DIGITS: usize = 5;
+    let chars = Vec::from_iter(message.chars().take(MAX_KEY_CHARS));
     let mut key = String::new();
-    for c in message.chars().take(MAX_KEY_CHARS) {
-        if !(c.is_ascii_digit() && BEFORE_IDS.iter().any(|text| key.ends_with(text))) {
-            key.push(c);
+    for run in chars.chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()) {
+        let is_id = run.len() > MAX_PORT_DIGITS || BEFORE_IDS.iter().any(|text| key.ends_with(text));
+        if !(run[0].is_ascii_digit() && is_id) {
+            key.extend(run);
         }
     }
     key
@@ -89,5 +93,6 @@ mod tests {
     #[test]
     fn only_ids_are_ignored() {
         assert_eq!(without_ids("*41 sshd[812]: port 22 pid=7"), "* sshd[]: port 22 pid=");
+        assert_eq!(without_ids("cart 683212 at :45569"), "cart  at :45569");
     }
 }
