@@ -90,6 +90,8 @@ pub enum Role {
     InterpreterLock,
     /// A server that runs the scripts in a web server's document root, and caches them by their paths.
     ScriptCache,
+    /// A server that reads no configuration unless its arguments name one. Its usual file is what packages pass.
+    ExplicitConfiguration,
 }
 
 impl Role {
@@ -112,6 +114,7 @@ impl Role {
         ("system-resolver", Self::SystemResolver),
         ("client-logs", Self::ClientLogs),
         ("event-loop", Self::EventLoop),
+        ("explicit-configuration", Self::ExplicitConfiguration),
         ("interpreter-lock", Self::InterpreterLock),
         ("script-cache", Self::ScriptCache),
     ];

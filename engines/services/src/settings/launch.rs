@@ -1,13 +1,15 @@
 //! The way in which a service is started, and the configuration and addresses that follow from it.
 
-use std::{collections::BTreeMap, net::Ipv6Addr};
+use std::{collections::BTreeMap, net::Ipv6Addr, os::unix::fs::MetadataExt};
 
-use qd_catalog::{Catalog, Program, ProgramKind};
+use qd_catalog::{Catalog, Program, ProgramKind, Role};
 use qd_diagnosis::Endpoint;
 use qd_host_model::{Process, ProcessInfo, Sample, evidence::ConfiguredAddresses, is_runtime};
 use qd_inspect::{ProcessDir, config::words, files::join};
 
-use super::{ConfigReader, addresses::scan, has_extension, is_config, is_script, setting_lines};
+use super::{
+    ConfigFile, ConfigReader, addresses::scan, directories, has_extension, is_config, is_script, setting_lines,
+};
 
 /// Bounds the facts about one service, whose configuration may list thousands of upstreams.
 const MAX_ADDRESSES: usize = 64;
@@ -32,6 +34,15 @@ enum Precedence {
     Configuration,
     Script,
     Default,
+}
+
+/// Whether a service that names no configuration reads its program's usual file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum UsualFile {
+    Read,
+    /// Its arguments are hidden, and nothing else shows it.
+    Presumed,
+    Unread,
 }
 
 /// The way in which a service is started.
@@ -245,6 +256,58 @@ impl Launch {
         paths.take(MAX_NAMED_FILES).collect()
     }
 
+    fn usual_file(&self, reader: &ConfigReader<'_>, path: &str) -> UsualFile {
+        let needs_argument = |program: &Program| program.has_role(Role::ExplicitConfiguration);
+        if !self.known_server().is_some_and(needs_argument) {
+            return UsualFile::Read;
+        }
+        let Some(pid) = self.pid else {
+            // Without a definition, this stands for the installed package.
+            return if self.unit_files.is_empty() {
+                UsualFile::Read
+            } else if self.command.contains('$') {
+                UsualFile::Presumed
+            } else {
+                UsualFile::Unread
+            };
+        };
+        // Redis replaces its arguments by a title, but it works in the directory that its configuration sets.
+        let mut files = Vec::new();
+        self.reader(reader.sample()).read(path, &mut |path, text| {
+            files.push(ConfigFile {
+                path: path.to_owned(),
+                text: text.to_owned(),
+            });
+        });
+        let process = ProcessDir::new(pid);
+        let identity = |path: &str| {
+            let metadata = process.resolve(path).and_then(|handle| handle.metadata()).ok()?;
+            Some((metadata.dev(), metadata.ino()))
+        };
+        let is_same =
+            |one: &str, other: &str| one == other || identity(one).is_some_and(|id| Some(id) == identity(other));
+        match (directories::configured(self, &files).first(), process.cwd()) {
+            (Some(configured), Some(actual)) if is_same(configured, &actual) => UsualFile::Read,
+            (Some(_), Some(_)) => UsualFile::Unread,
+            _ => UsualFile::Presumed,
+        }
+    }
+
+    /// Returns those of [`Launch::config_files`] that it names, or that it is otherwise known to read.
+    ///
+    /// The others are good enough to guess a port, but must not be shown as its own.
+    #[must_use]
+    pub fn known_config_files(&self, reader: &ConfigReader<'_>) -> Vec<String> {
+        let named = self.config_arguments(reader);
+        let is_presumed = |path: &String| {
+            let is_usual = !named.contains(path) && self.default_configuration().any(|usual| usual == path);
+            is_usual && self.usual_file(reader, path) == UsualFile::Presumed
+        };
+        let mut paths = self.config_files(reader);
+        paths.retain(|path| !is_presumed(path));
+        paths
+    }
+
     /// Returns the configuration that its arguments or environment name, or else that in the usual places.
     #[must_use]
     pub fn config_files(&self, reader: &ConfigReader<'_>) -> Vec<String> {
@@ -262,7 +325,8 @@ impl Launch {
             let mut pairs = all().zip(all().skip(1));
             let data = pairs.find(|(flag, path)| ["-D", "PGDATA"].contains(flag) && path.starts_with('/'));
             let base = data.map_or(self.directory.as_str(), |(_, path)| path);
-            paths.extend(self.default_configuration().map(|path| join(base, path)));
+            let usual = self.default_configuration().map(|path| join(base, path));
+            paths.extend(usual.filter(|path| self.usual_file(reader, path) != UsualFile::Unread));
             return paths;
         }
         let script = words(&self.command).find(|word| is_script(word) || has_extension(word, &["jar"]));
@@ -439,6 +503,32 @@ mod tests {
         };
         assert_eq!(files("nginx: master process nginx -c /srv/site"), ["/srv/site"]);
         assert_eq!(files("nginx -p /"), ["/etc/nginx/nginx.conf"]);
+    }
+
+    #[test]
+    fn redis_has_its_usual_file_only_with_evidence() {
+        let (sample, dir) = (Sample::default(), tempfile::tempdir().unwrap());
+        let mut launch = Launch {
+            command: "redis-server *:6379".to_owned(),
+            pid: Some(std::process::id()),
+            ..Launch::default()
+        };
+        let path = dir.path().join("redis.conf");
+        for (directory, expected) in [
+            (std::env::current_dir().unwrap(), UsualFile::Read),
+            (dir.path().to_owned(), UsualFile::Unread),
+            ("./".into(), UsualFile::Presumed),
+        ] {
+            fs::write(&path, format!("dir {}", directory.display())).unwrap();
+            let found = launch.usual_file(&launch.reader(&sample), path.to_str().unwrap());
+            assert_eq!(found, expected, "{directory:?}");
+        }
+        launch.pid = None;
+        launch.unit_files.push("/etc/service/cache/run".to_owned());
+        assert!(launch.config_files(&launch.reader(&sample)).is_empty());
+        launch.command = "redis-server $OPTIONS".to_owned();
+        assert!(!launch.config_files(&launch.reader(&sample)).is_empty());
+        assert!(launch.known_config_files(&launch.reader(&sample)).is_empty());
     }
 
     #[test]

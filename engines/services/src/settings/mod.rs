@@ -99,7 +99,7 @@ impl Settings {
         for path in launch.unit_files.iter().chain(&launch.environment_files) {
             reader.read(path, &mut add);
         }
-        reader.read_with_includes(&launch.config_files(&reader), &mut add);
+        reader.read_with_includes(&launch.known_config_files(&reader), &mut add);
     }
 }
 

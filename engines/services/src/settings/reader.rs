@@ -85,6 +85,10 @@ impl<'a> ConfigReader<'a> {
         }
     }
 
+    pub(super) fn sample(&self) -> &'a Sample {
+        self.sample
+    }
+
     /// Returns whether permission to read a file was denied.
     #[must_use]
     pub fn is_denied(&self) -> bool {

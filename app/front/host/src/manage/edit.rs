@@ -17,7 +17,7 @@ use super::{
     apply::{self, ChangedFile},
     command::{CommandLine, own_uid},
     dialog::{Dialog, ENTER, Tone, show},
-    known_files::{Candidate, Mention},
+    known_files::{Candidate, KnownFile, Mention},
     resolve::{Machine, ManagedService},
 };
 use crate::files::versions::Versions;
@@ -197,7 +197,7 @@ pub(super) fn edit_service(
                 "no configuration file of {name} was found; name one with --file"
             )));
         }
-        [only] => Some(only),
+        [only] if !only.file.is_presumed => Some(only),
         [first, ..] if first.is_mentioned() => Some(first),
         _ if !dialog.is_interactive() => return Err(Failure::usage(format!("cannot edit {name} without a terminal"))),
         _ => choose(dialog, name, &files),
@@ -220,8 +220,9 @@ pub(super) fn services_of_file(path: &str) -> Vec<ManagedService> {
     };
     let services = machine.services().into_iter().filter(is_candidate);
     let managed = services.map(|service| ManagedService::new(service, machine.clone()));
+    let is_this_file = |file: &KnownFile| !file.is_presumed && file.is_named(path);
     managed
-        .filter(|service| service.known_files().iter().any(|file| file.is_named(path)))
+        .filter(|service| service.known_files().iter().any(is_this_file))
         .collect()
 }
 

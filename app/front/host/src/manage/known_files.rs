@@ -64,6 +64,8 @@ pub(super) struct KnownFile {
     /// The path in the service's container, which is the one in its log.
     inner_path: Option<String>,
     pub(super) role: FileRole,
+    /// Whether it is only its program's usual file, which this service may not read.
+    pub(super) is_presumed: bool,
 }
 
 impl KnownFile {
@@ -72,6 +74,7 @@ impl KnownFile {
             path: path.into(),
             inner_path: None,
             role,
+            is_presumed: false,
         }
     }
 
@@ -103,7 +106,7 @@ fn mounted_files(container: &Container) -> Vec<KnownFile> {
 /// The evidence that a file needs the edit, the weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Clue {
-    /// A package owns it, and would overwrite an edit.
+    /// A package owns it and would overwrite an edit, or the service may not read it.
     Packaged,
     None,
     Changed(Timestamp),
@@ -167,7 +170,7 @@ fn candidate(file: KnownFile, mentions: &[Mention], terms: &[String], now: Times
         .iter()
         .enumerate()
         .find(|(_, mention)| file.is_named(&mention.path));
-    let mut remarks = Vec::new();
+    let mut remarks = Vec::from_iter(file.is_presumed.then(|| "the usual file; it may not use it".to_owned()));
     remarks.extend(mention.map(|_| "named in an error".to_owned()));
     remarks.extend(term.map(|(_, term)| format!("has {term}")));
     let age = |time| HumanDuration(Duration::from_secs(now.since(time).as_secs()));
@@ -175,6 +178,7 @@ fn candidate(file: KnownFile, mentions: &[Mention], terms: &[String], now: Times
     let clue = match (mention, term, changed_at) {
         (Some((index, _)), ..) => Clue::Mentioned(Reverse(index)),
         (None, Some(_), time) => Clue::HasTerm(time),
+        _ if file.is_presumed => Clue::Packaged,
         _ if file.path.starts_with("/usr/lib/") || file.path.starts_with("/lib/") => Clue::Packaged,
         (None, None, Some(time)) => Clue::Changed(time),
         (None, None, None) => Clue::None,
@@ -234,10 +238,11 @@ impl ManagedService {
         let reliable = || settings.launches.iter().filter(|launch| is_trusted_launch(launch));
         let definitions = Vec::from_iter(reliable().flat_map(definitions));
         // The model has only the files that could be read. Another user's arguments must not lead sudoedit to any other.
-        let named = reliable().flat_map(|launch| launch.config_files(&launch.reader(sample)));
+        let named = reliable().flat_map(|launch| launch.known_config_files(&launch.reader(sample)));
         let mut paths = Vec::from_iter(named.chain(settings.files.iter().map(|file| file.path.clone())));
         paths.retain(|path| !definitions.contains(path) && may_exist(path));
-        if paths.is_empty() {
+        let is_presumed = paths.is_empty();
+        if is_presumed {
             let usual = self.program().into_iter().flat_map(|program| &program.configuration);
             let arguments = |launch: &Launch| launch.config_arguments(&launch.reader(sample));
             let named = Vec::from_iter(settings.launches.iter().flat_map(arguments));
@@ -245,9 +250,10 @@ impl ManagedService {
             let may_be_read = |path: &&String| named.is_empty() || named.contains(path);
             paths.extend(usual.filter(|path| path.starts_with('/')).filter(may_be_read).cloned());
         }
-        let configuration = paths
-            .into_iter()
-            .map(|path| KnownFile::new(path, FileRole::Configuration));
+        let configuration = paths.into_iter().map(|path| KnownFile {
+            is_presumed,
+            ..KnownFile::new(path, FileRole::Configuration)
+        });
         configuration
             .chain(
                 definitions
