@@ -153,12 +153,16 @@ pub(crate) fn add_peers(finder: &ServiceFinder<'_>, services: &mut Services) {
             let Ok(address) = edge.address.parse() else { continue };
             let caller = edge.client_pid.and_then(|pid| process_peer(finder, services, pid));
             let endpoint = Endpoint::Tcp(address, None);
+            let upstream = server_peer(finder, services, edge.server_pid, &endpoint);
+            if finder.is_own_call(services, edge.client_pid, upstream.entity.as_ref()) {
+                continue;
+            }
             links.push(Link {
                 caller: caller.unwrap_or_else(|| Peer {
                     name: edge.client.clone(),
                     ..Peer::default()
                 }),
-                upstream: server_peer(finder, services, edge.server_pid, &endpoint),
+                upstream,
             });
         }
     }
@@ -196,9 +200,13 @@ fn stated_link(finder: &ServiceFinder<'_>, services: &Services, fact: &Fact) -> 
         Detail::DependsOn(server) => entity_peer(services, server),
         Detail::Calls(call) => {
             let pid = call.server.as_ref().and_then(|server| server.pid);
+            let server = server_peer(finder, services, pid, &call.endpoint);
+            if finder.is_own_call(services, call.client.pid, server.entity.as_ref()) {
+                return None;
+            }
             Peer {
                 failure: call.failure,
-                ..server_peer(finder, services, pid, &call.endpoint)
+                ..server
             }
         }
         _ => return None,
@@ -237,6 +245,15 @@ fn process_peer(finder: &ServiceFinder<'_>, services: &Services, pid: u32) -> Op
 }
 
 impl ServiceFinder<'_> {
+    /// Returns whether a call is that of one of qd's panes to a store. `client` is the caller's pid.
+    #[must_use]
+    pub fn is_own_call(&self, services: &Services, client: Option<u32>, server: Option<&Entity>) -> bool {
+        let client = client.and_then(|pid| self.sample.process_by_pid(pid));
+        let program = || services.by_entity(server?)?.program();
+        client.is_some_and(|client| crate::is_store_viewer(self.sample, client))
+            && program().is_some_and(|program| program.has_role(qd_catalog::Role::Store))
+    }
+
     /// Returns the one of `services` behind a called address, or else the address. `pid` is that of its listener.
     #[must_use]
     pub fn peer_at(&self, services: &Services, pid: Option<u32>, endpoint: &Endpoint) -> Peer {

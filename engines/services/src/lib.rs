@@ -5,6 +5,7 @@
 //! [`settings`] and the methods named `read_*` use files, and can block.
 
 mod clusters;
+mod console;
 mod containers;
 mod endpoints;
 mod entity;
@@ -19,6 +20,7 @@ mod uncalled;
 mod work;
 
 pub use clusters::{read_clusters, read_etcd_ports};
+pub use console::{is_console, is_store_viewer};
 pub use containers::{ContainerNames, kubelet_log};
 pub use entity::{container_entity, main_process, service_entity};
 pub use finder::{ServiceFinder, Services};

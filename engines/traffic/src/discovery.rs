@@ -54,6 +54,8 @@ pub(crate) struct Inventory {
     members: HashMap<u32, Option<usize>>,
     /// The name of each process's service, also if that does not listen.
     names: HashMap<u32, Arc<str>>,
+    /// The processes in which qd's panes connect to stores.
+    viewers: BTreeSet<u32>,
 }
 
 impl Inventory {
@@ -98,11 +100,21 @@ impl Inventory {
             };
             FoundService { info, logs: Vec::new() }
         };
+        let viewers = sample
+            .processes
+            .iter()
+            .filter(|process| qd_services::is_store_viewer(sample, process));
         Self {
+            viewers: viewers.map(|process| process.id.pid).collect(),
             members: sample.processes.iter().map(member).collect(),
             services: services.iter().map(describe).collect(),
             names: HashMap::new(),
         }
+    }
+
+    /// Returns whether a request that one of these processes has sent is certainly qd's own.
+    pub(crate) fn is_from_viewer(&self, pids: &[u32]) -> bool {
+        !pids.is_empty() && pids.iter().all(|pid| self.viewers.contains(pid))
     }
 
     /// Returns the name of the service that all these processes belong to.
@@ -456,6 +468,7 @@ mod tests {
         };
         Inventory {
             services: [("a", 80), ("b", 80), ("db", 5432)].map(service).into(),
+            viewers: [7].into(),
             members: [(2, None), (10, Some(0)), (11, Some(1)), (12, Some(2))].into(),
             names: [(2, "relay"), (3, "relay"), (10, "a")]
                 .map(|(pid, name)| (pid, name.into()))
@@ -488,6 +501,12 @@ mod tests {
     fn a_caller_is_named_only_if_all_candidates_are_one_service() {
         let callers = [&[2, 3][..], &[2, 10], &[2, 99], &[]].map(|pids| inventory().caller(pids));
         assert_eq!(callers, [Some("relay".to_owned()), None, None, None]);
+    }
+
+    #[test]
+    fn a_request_is_our_own_only_if_no_other_process_may_have_sent_it() {
+        let own = [&[7][..], &[7, 10], &[]].map(|pids| inventory().is_from_viewer(pids));
+        assert_eq!(own, [true, false, false]);
     }
 
     #[test]

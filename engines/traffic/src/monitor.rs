@@ -197,6 +197,11 @@ impl Monitor {
             service.tls_obstacle = obstacle.or(service.tls_obstacle.take());
         }
         let clients = is_received.then(|| tracer.probe.client_pids(&observed));
+        // The polls of a store's pane always succeed, and would dilute the share of errors.
+        let is_from_viewer = clients.as_ref().is_some_and(|pids| self.inventory.is_from_viewer(pids));
+        if is_from_viewer && observed.operation.protocol == Protocol::Redis {
+            return None;
+        }
         let mut request = Request::from_probe(observed);
         request.caller = clients.and_then(|pids| self.inventory.caller(&pids));
         request.service.clone_from(&service.found.info.name);

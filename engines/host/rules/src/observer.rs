@@ -5,6 +5,7 @@ use qd_host_model::{
     Process, Sample,
     evidence::{ErrorClass, ErrorMessage, Log, LogOrigin},
 };
+use qd_services::is_console;
 
 use crate::{
     observation::{Context, Observation},
@@ -15,20 +16,11 @@ use crate::{
 /// The seconds in which qd reads the logs' past, and those in which its history and caches fill.
 const STARTUP_TIME: f64 = 60.0;
 const WARMUP_TIME: f64 = 300.0;
-/// The subcommands that run a user's workload.
-const ENGINES: [&str; 8] = ["proxy", "kv", "vm", "worker", "pod", "container", "build", "run"];
 const HELPERS: [&str; 2] = ["journalctl", "systemctl"];
 
 fn has_argument(process: &Process, words: &[&str]) -> bool {
     let mut arguments = process.info.command.iter().flatten().skip(1);
     arguments.any(|word| words.contains(&word.as_str()))
-}
-
-fn is_console(sample: &Sample, process: &Process) -> bool {
-    let info = &process.info;
-    let program = info.command.iter().flatten().next().unwrap_or(&info.name);
-    let is_qd = program.rsplit('/').next() == Some("qd") || program.contains("/quarterdeck/collector-");
-    process.id.pid == sample.machine.sampler_pid || is_qd && !has_argument(process, &ENGINES)
 }
 
 /// Returns whether a process is qd's sampler, session, client, root helper or collector, or reads systemd for one.
@@ -95,8 +87,16 @@ pub(crate) fn is_side_effect(context: &Context<'_>, it: &Observation) -> bool {
 
 /// Returns whether a condition concerns the processes of a sample that has only a part of the machine.
 pub(crate) fn is_in_scope(sample: &Sample, observation: &Observation) -> bool {
-    let parent = observation.culprit.as_ref().and_then(|culprit| Some(culprit.process.as_ref()?.ppid));
-    let mut pids = observation.involved.iter().copied().chain(observation.culprit_pid()).chain(parent);
+    let parent = observation
+        .culprit
+        .as_ref()
+        .and_then(|culprit| Some(culprit.process.as_ref()?.ppid));
+    let mut pids = observation
+        .involved
+        .iter()
+        .copied()
+        .chain(observation.culprit_pid())
+        .chain(parent);
     let has_process = pids.any(|pid| sample.process_by_pid(pid).is_some());
     // A latent state is reported only for its effects.
     observation.condition.role == qd_diagnosis::Role::Latent || has_process && !observation.rule.is_about_resource

@@ -117,10 +117,18 @@ impl CallFinder<'_, '_> {
                     Detail::Calls(call) => Some(call),
                     _ => None,
                 });
-                links.extend(calls.map(|call| self.failing_link(step, call, index)));
+                let others = calls.filter(|call| !self.is_own_call(call));
+                links.extend(others.map(|call| self.failing_link(step, call, index)));
             }
         }
         links
+    }
+
+    fn is_own_call(&self, call: &Call) -> bool {
+        let pid = call.server.as_ref().and_then(|server| server.pid);
+        let server = self.finder.peer_at(self.services, pid, &call.endpoint);
+        self.finder
+            .is_own_call(self.services, call.client.pid, server.entity.as_ref())
     }
 
     fn failing_link(&self, step: &Step, call: &Call, problem: usize) -> Link {
