@@ -215,6 +215,10 @@ impl Watch {
         }
         let mut witnesses = self.witnesses();
         let had_failures = witnesses.iter().any(|(_, _, was_failing)| *was_failing);
+        // A caller that has failed since the change must have its own run of successes.
+        let is_unsettled = |tally: &Tally| tally.evidence == Evidence::TooFew && tally.failed_earlier > 0;
+        let unsettled = witnesses.iter().find(|(_, tally, _)| is_unsettled(tally));
+        let unsettled = unsettled.map(|(name, tally, _)| self.describe(name, tally));
         // The successes of a service that never failed prove nothing about one that did.
         witnesses
             .retain(|(_, tally, was_failing)| *was_failing || !had_failures || tally.evidence == Evidence::Failing);
@@ -228,6 +232,8 @@ impl Watch {
                 Outcome::Failing,
                 format!("{}: {text}", if was_broken { "still failing" } else { "now failing" }),
             )
+        } else if let Some(text) = unsettled {
+            (Outcome::Unknown, format!("too few requests to tell: {text}"))
         } else if let Some(text) = describe(Evidence::Succeeding) {
             if self.has_problem && !had_failures && !self.was_down {
                 (
@@ -334,6 +340,19 @@ mod tests {
         assert_eq!(ended, "recovered: 0 of 40 requests to shop fail");
         let lasting = with_own_successes(watch(&[[2, 2]; 10], 109, 0));
         assert_eq!(lasting, "working: 0 of 40 requests fail");
+    }
+
+    #[test]
+    fn one_callers_successes_do_not_hide_anothers_failures() {
+        let mut watch = watch(&[[4, 0]; 6], 99, 105);
+        watch.related.insert("proxy".to_owned());
+        let failing = requests(&[&[[2, 2]; 5][..], &[[4, 0]]].concat(), 104, 105);
+        watch
+            .traffic
+            .entry("proxy".to_owned())
+            .or_default()
+            .add(&[&failing], true);
+        assert_eq!(result(&watch, 106).0, None);
     }
 
     #[test]

@@ -17,6 +17,8 @@ const MAX_QUIET_SECONDS: i64 = 30;
 const START_UP_SECONDS: i64 = 8;
 /// As in the diagnosis, up to one failure in this many requests is normal.
 const TOLERATED_RATIO: u64 = 50;
+/// The factor by which the share of failures must have fallen. A fault of 3 % often gives 2 % by chance.
+const MIN_IMPROVEMENT: f64 = 5.0;
 /// A route that has only failed this often is broken, however small its share.
 const MIN_ROUTE_FAILURES: u32 = 5;
 /// A route that had succeeded for this long before the change is not part of the fault.
@@ -139,7 +141,9 @@ impl Traffic {
                 && route.last_failure > route.last_success
         };
         let has_broken_route = self.routes.iter().any(is_broken);
-        let is_tolerable = failed <= total / TOLERATED_RATIO && !has_broken_route;
+        let fault_share = self.share_before.filter(|_| self.was_failing).unwrap_or(1.0);
+        let is_far_below_fault = failed as f64 * MIN_IMPROVEMENT <= total as f64 * fault_share;
+        let is_tolerable = failed <= total / TOLERATED_RATIO && is_far_below_fault && !has_broken_route;
         let last_failure = counted.rfind(|(_, [_, failed])| *failed > 0).filter(|_| !is_tolerable);
         let quiet_from = last_failure.map_or(start, |(second, _)| second + 1);
         let (quiet_total, quiet_failed) = self.sum_from(quiet_from);
@@ -222,6 +226,17 @@ pub(super) mod tests {
     fn a_few_successes_do_not_end_a_fault_that_hit_half_of_the_requests() {
         assert_eq!(tally(&[[1, 0]; 6], 99, 105), (Evidence::TooFew, 0, 6));
         assert_eq!(tally(&[[1, 0]; 7], 99, 106), (Evidence::Succeeding, 0, 7));
+    }
+
+    #[test]
+    fn a_small_share_of_failures_that_hardly_falls_is_no_recovery() {
+        let mut traffic = Traffic {
+            share_before: Some(0.03),
+            was_failing: true,
+            ..Traffic::default()
+        };
+        traffic.add(&[&requests(&[[49, 1]; 12], 110, 111)], false);
+        assert_eq!(traffic.tally(100).evidence, Evidence::Failing);
     }
 
     #[test]
