@@ -2,7 +2,8 @@
 
 use std::{
     fmt,
-    io::Read,
+    fs::Metadata,
+    io::{self, Read},
     os::unix::{
         fs::{MetadataExt, PermissionsExt},
         process::ExitStatusExt,
@@ -32,7 +33,7 @@ pub(super) fn own_uid() -> u32 {
 }
 
 /// Returns whether arguments that this user chose may be used with our rights, or under sudo.
-fn is_trusted(uid: Option<u32>) -> bool {
+pub(super) fn is_trusted(uid: Option<u32>) -> bool {
     uid.is_some_and(|uid| uid == 0 || uid == own_uid())
 }
 
@@ -40,16 +41,22 @@ fn is_trusted(uid: Option<u32>) -> bool {
 /// the owner of a process does not vouch for the files that it names.
 pub(super) fn is_trusted_file(path: &str) -> bool {
     let mut is_trusted_owner = |uid| is_trusted(Some(uid));
-    matches!(
-        find_untrusted_part(Path::new(path), StickyDirectories::Accept, &mut is_trusted_owner),
-        Ok(None)
-    )
+    // A sticky directory protects the files in it, but anyone can add one for `haproxy -f /tmp` to read.
+    let is_private = std::fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o022 == 0);
+    let untrusted = find_untrusted_part(Path::new(path), StickyDirectories::Accept, &mut is_trusted_owner);
+    is_private && matches!(untrusted, Ok(None))
+}
+
+/// Returns whether root or this user owns a file and the path to it. Another user could link to a file of root's.
+pub(super) fn has_trusted_owners(path: &str) -> bool {
+    let is_trusted_entry = |entry: io::Result<Metadata>| entry.is_ok_and(|metadata| is_trusted(Some(metadata.uid())));
+    let mut parts = Path::new(path).ancestors();
+    parts.all(|part| is_trusted_entry(part.symlink_metadata()) && is_trusted_entry(part.metadata()))
 }
 
 /// Returns whether root or this user has chosen how a service is started. A definition counts as its owner's.
 pub(super) fn is_trusted_launch(launch: &Launch) -> bool {
-    let has_trusted_owner = |path: &String| std::fs::metadata(path).is_ok_and(|file| is_trusted(Some(file.uid())));
-    let is_defined = !launch.unit_files.is_empty() && launch.unit_files.iter().all(has_trusted_owner);
+    let is_defined = !launch.unit_files.is_empty() && launch.unit_files.iter().all(|path| has_trusted_owners(path));
     if launch.uid.is_some() {
         is_trusted(launch.uid)
     } else {
@@ -124,7 +131,7 @@ impl CommandLine {
         command
     }
 
-    pub(super) fn spawn_failure(&self, error: &std::io::Error) -> Failure {
+    pub(super) fn spawn_failure(&self, error: &io::Error) -> Failure {
         Failure::failed(format!("cannot run {}: {error}", self.words[0]))
     }
 
@@ -137,18 +144,18 @@ impl CommandLine {
     /// Runs it, and returns its status with both its outputs. sudo still asks on the terminal.
     pub(super) fn capture(&self) -> Result<(i32, String), Failure> {
         let run = || {
-            let (mut reader, writer) = std::io::pipe()?;
+            let (mut reader, writer) = io::pipe()?;
             // The command holds the writing ends until it is dropped.
             let mut child = self.to_command().stdout(writer.try_clone()?).stderr(writer).spawn()?;
             let mut output = Vec::new();
             reader.by_ref().take(MAX_OUTPUT_BYTES).read_to_end(&mut output)?;
-            std::io::copy(&mut reader, &mut std::io::sink())?;
+            io::copy(&mut reader, &mut io::sink())?;
             Ok((
                 status_code(child.wait()?),
                 String::from_utf8_lossy(&output).into_owned(),
             ))
         };
-        run().map_err(|error: std::io::Error| self.spawn_failure(&error))
+        run().map_err(|error: io::Error| self.spawn_failure(&error))
     }
 
     /// Runs a command that only reads, and returns its output if it succeeds.
@@ -168,6 +175,12 @@ impl fmt::Display for CommandLine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_that_anyone_can_write_is_not_trusted() {
+        assert!(!is_trusted_file("/tmp"));
+        assert!(is_trusted_file("/"));
+    }
 
     #[test]
     fn a_name_stays_one_word_when_shown_and_when_run() {

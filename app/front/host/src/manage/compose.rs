@@ -7,7 +7,7 @@ use qd_inspect::files::{join, modified};
 use serde_yaml_ng::Value;
 
 use super::{
-    command::{CommandLine, is_installed},
+    command::{CommandLine, has_trusted_owners, is_installed},
     manager::{Plan, Verb},
     resolve::Machine,
 };
@@ -128,7 +128,9 @@ pub(super) fn restart_plan(client: &ContainerClient<'_>, machine: &Machine, may_
         .into_iter()
         .find(is_newer)
         .filter(|_| may_recreate);
-    let Some((file, service)) = changed.zip(container.service.as_deref()) else {
+    // An image can set this label, and Compose would take `--remove-orphans` for an option.
+    let service = container.service.as_deref().filter(|name| !name.starts_with('-'));
+    let Some((file, service)) = changed.zip(service) else {
         return plan;
     };
     let Some(compose) = client.compose() else {
@@ -149,6 +151,14 @@ pub(super) fn restart_plan(client: &ContainerClient<'_>, machine: &Machine, may_
     }
     plan.commands = vec![up.with(&[service])];
     plan.is_recreation = true;
+    if let Some(foreign) = compose_files(container)
+        .into_iter()
+        .find(|path| !has_trusted_owners(path))
+    {
+        plan.warnings.push(format!(
+            "Another user controls {foreign}, which can give a container any rights. Read it first."
+        ));
+    }
     plan.warnings.push(format!(
         "{file} is newer than the container, and a plain restart would not apply it."
     ));

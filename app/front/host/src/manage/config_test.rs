@@ -3,6 +3,8 @@
 //! The program and its flags come from the catalogue. Only the values of the listed options come from the service, and
 //! not if another user chose them: a configuration can load a module, which would then run with our rights.
 
+use std::path::Path;
+
 use qd_catalog::Program;
 use qd_inspect::files::join;
 use qd_services::settings::Launch;
@@ -68,17 +70,11 @@ fn arguments(
         }
     }
     // With a second option, such as nginx's prefix, a relative path may start elsewhere.
-    let is_only = copied.len() == 1;
+    let is_only = copied.iter().all(|(option, _)| *option == copied[0].0);
     for (option, value) in copied {
-        let is_relative_file = is_only && value.contains(['.', '/']);
-        arguments.extend([
-            option,
-            if is_relative_file {
-                join(&launch.directory, &value)
-            } else {
-                value
-            },
-        ]);
+        let path = join(&launch.directory, &value);
+        let starts_at_directory = is_only && value.contains(['.', '/']) || Path::new(&path).is_dir();
+        arguments.extend([option, if starts_at_directory { path } else { value }]);
     }
     Ok(arguments)
 }
@@ -147,6 +143,7 @@ mod tests {
                 "-t -c /srv/n.conf",
             ),
             ("haproxy", "haproxy -W -f lb.cfg", "-c -f /srv/lb.cfg"),
+            ("haproxy", "haproxy -f a.cfg -f b.cfg", "-c -f /srv/a.cfg -f /srv/b.cfg"),
             ("haproxy", "haproxy -f $CONFIG", "-c -f /etc/haproxy/haproxy.cfg"),
         ] {
             assert_eq!(test(program, command, Some(0)).as_deref(), Ok(expected));

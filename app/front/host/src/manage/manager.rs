@@ -13,7 +13,7 @@ use qd_services::{
 };
 
 use super::{
-    command::{CommandLine, is_installed, is_trusted_file, is_trusted_launch, own_uid},
+    command::{CommandLine, is_installed, is_trusted, is_trusted_file, is_trusted_launch, own_uid},
     compose::{self, ContainerClient},
     resolve::{Machine, ManagedService},
 };
@@ -158,7 +158,19 @@ fn supervised(service: &Service, machine: &Machine) -> Option<Manager> {
     };
     let mut found = supervised_programs(&machine.sample);
     found.retain(runs_service);
+    // A program is matched by its command or name, which one below another user's supervisor may have too.
+    let has_foreign_supervisor = |program: &SupervisedProgram| {
+        let master = service.main().map(|main| main_process(&machine.sample, main));
+        let is_own =
+            |own: &&Arc<Process>| service.has_pid(own.id.pid) || Some(own.id.pid) == master.map(|master| master.ppid);
+        let children = program.processes(&machine.sample).into_iter().filter(is_own);
+        let mut supervisors = children.filter_map(|child| machine.sample.process_by_pid(child.ppid));
+        supervisors.any(|supervisor| !is_trusted(supervisor.info.uid))
+    };
     match found.len() {
+        1 if has_foreign_supervisor(&found[0]) => Some(Manager::Unmanaged(
+            "another user runs its supervisor; run the command as that user".to_owned(),
+        )),
         0 | 1 => found.pop().map(|program| Manager::Supervised(Box::new(program))),
         _ => Some(Manager::Unmanaged(
             "several supervised programs have its name or command".to_owned(),
@@ -301,11 +313,11 @@ impl ManagedService {
     }
 
     fn guest_plan(&self, name: &str) -> Plan {
-        let runs = self
-            .machine
-            .services()
-            .iter()
-            .any(|service| service.guest_name() == Some(name));
+        let is_named = |service: &Service| match name.split_once(':') {
+            Some(("qemu" | "firecracker", pid)) => pid.parse().is_ok_and(|pid| service.has_pid(pid)),
+            qualified => service.guest_name() == Some(qualified.map_or(name, |(_, own)| own)),
+        };
+        let runs = self.machine.services().iter().any(is_named);
         let operation = if runs { "reboot" } else { "start" };
         Plan::new(Verb::Restart, CommandLine::own(&["vm", operation, "--yes", "--", name]))
     }
@@ -337,8 +349,10 @@ impl ManagedService {
             Supervisor::Daemontools => {
                 CommandLine::with_rights(!is_own_file(), "svc", &["-tu", own_file.trim_end_matches("/run")])
             }
-            Supervisor::Pm2 if is_own_file() => CommandLine::new("pm2", &["restart", name]),
-            Supervisor::UserManager if is_own_file() => {
+            Supervisor::Pm2 if is_own_file() && is_trusted_launch(launch) => {
+                CommandLine::new("pm2", &["restart", name])
+            }
+            Supervisor::UserManager if is_own_file() && is_trusted_launch(launch) => {
                 let unit = format!("{name}.service");
                 return unit_plan(Verb::Restart, &unit, true, &UnitState::read(&unit, true));
             }

@@ -114,6 +114,16 @@ fn select_one(name: &str, services: &Services) -> Result<Service, SelectError> {
     if found.iter().any(has_this_name) {
         found.retain(has_this_name);
     }
+    // A server that was started by hand ranks below the unit of its package, but its rows have the same name.
+    let is_namesake = |service: &&Service| {
+        let is_server = !service.servers.is_empty() || service.program().is_some_and(Program::is_service);
+        let is_running_program = service.entity.kind == EntityKind::Program && service.main().is_some();
+        is_server && is_running_program && service.name() == name
+    };
+    let is_managed = |service: &&Service| service.entity.kind != EntityKind::Program;
+    if found.iter().all(is_managed) && !name.contains(':') && !name.ends_with(".service") {
+        found.extend(services.iter().filter(is_namesake));
+    }
     match found[..] {
         [service] if service.name_match(name) != Some(NameMatch::Prefix) => Ok(service.clone()),
         // `redis` must not restart `redis-sentinel`.
@@ -288,6 +298,33 @@ mod tests {
             selected("redis").unwrap_err(),
             "`redis` is ambiguous: use redis-cache.service"
         );
+    }
+
+    #[test]
+    fn a_unit_is_not_taken_for_a_server_of_its_name_that_was_started_by_hand() {
+        let info = with_fields!(qd_host_model::ProcessInfo {
+            name: "redis-server".to_owned(),
+            command: Some(vec!["redis-server".to_owned()])
+        });
+        let process = with_fields!(Process {
+            id: ProcessId { pid: 7, start_ticks: 9 },
+            info: Arc::new(info),
+            state: 'S'
+        });
+        let unit = with_fields!(Unit {
+            name: "redis-server.service".to_owned(),
+            active_state: Some("failed".to_owned())
+        });
+        let sample = with_fields!(Sample {
+            processes: vec![Arc::new(process)],
+            units: Arc::new(vec![unit])
+        });
+        let services = ServiceFinder::new(&sample).all();
+        assert_eq!(
+            select_one("redis-server", &services).err().unwrap().to_string(),
+            "`redis-server` is ambiguous: use redis-server.service or pid:7"
+        );
+        assert!(select_one("redis-server.service", &services).is_ok());
     }
 
     #[test]
