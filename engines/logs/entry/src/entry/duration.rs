@@ -43,7 +43,10 @@ impl Entry<'_> {
         let format = self.format.filter(|_| self.record.is_none());
         match format.map_or(DurationHint::Search, |format| format.duration_hint(self.head)) {
             DurationHint::Exact(duration) => duration.map(typed),
-            DurationHint::Json(keys) => match keys.duration().and_then(|key| self.json_duration(key)) {
+            DurationHint::Json(keys) => match keys
+                .duration()
+                .and_then(|key| self.json_duration(key, keys.duration_unit()))
+            {
                 Some(duration) => Some(typed(duration)),
                 None => keys.may_have_duration(self.head).then(|| self.search_duration())?,
             },
@@ -53,9 +56,10 @@ impl Entry<'_> {
 
     /// Reads one key from the line itself, even after a parse, which stops earlier in a damaged record.
     #[inline]
-    fn json_duration(&self, key: &str) -> Option<Duration> {
+    fn json_duration(&self, key: &str, stated_unit: Option<Unit>) -> Option<Duration> {
+        let unit = || stated_unit.or_else(|| self.unit(key));
         match self.format?.field(self.head, key) {
-            Lookup::Found(value, _) => known(TypedValue::inferred(value.as_ref()).with_unit(self.unit(key))),
+            Lookup::Found(value, _) => known(TypedValue::inferred(value.as_ref()).with_unit(unit())),
             Lookup::Absent | Lookup::NeedsParse => None,
         }
     }

@@ -93,6 +93,8 @@ pub(crate) struct Keys {
     level: String,
     body: String,
     duration: String,
+    /// The unit of time that the name of `duration` states.
+    duration_unit: Option<qd_core::Unit>,
 }
 
 pub(super) fn is_message_key(key: &str) -> bool {
@@ -104,6 +106,11 @@ impl Keys {
     #[inline]
     pub(crate) fn duration(&self) -> Option<&str> {
         Some(&*self.duration).filter(|key| !key.is_empty())
+    }
+
+    #[inline]
+    pub(crate) fn duration_unit(&self) -> Option<qd_core::Unit> {
+        self.duration_unit
     }
 
     /// Returns false if a record has no duration under any key or in its message. This is faster than parsing it.
@@ -168,11 +175,13 @@ pub(super) fn learn(lines: &[&[u8]]) -> (&'static str, Keys) {
         ("mongodb", &["t.$date", "s", "c"]),
     ];
     let kind = kinds.iter().find(|(_, names)| names.iter().all(|name| has(name)));
+    let duration = duration.map(|(_, key)| key).unwrap_or_default();
     let keys = Keys {
         time: pick(&TIME),
         level: pick(&LEVEL),
         body: pick(&BODY),
-        duration: duration.map(|(_, key)| key).unwrap_or_default(),
+        duration_unit: units::from_name(&duration).filter(|unit| matches!(unit, qd_core::Unit::Time(_))),
+        duration,
     };
     (kind.map_or("json", |(name, _)| name), keys)
 }

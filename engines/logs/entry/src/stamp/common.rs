@@ -27,10 +27,8 @@ fn access_log(b: &[u8]) -> Option<(Stamp, usize)> {
     };
     let year = two(b[7], b[8]).filter(|century| (19..22).contains(century))? * 100 + two(b[9], b[10])?;
     let day = valid_days(year, english_month(&b[3..6])?, two(b[0], b[1])?)?;
-    let offset = two(b[22], b[23]).filter(|hours| *hours <= 18)? * 3600
-        + two(b[24], b[25]).filter(|minutes| *minutes < 60)? * 60;
     let mut stamp = Stamp::utc(day * DAY + clock(&b[12..20])?, 0);
-    stamp.zone = Zone::Offset(if sign == b'-' { -offset } else { offset } as i32);
+    stamp.zone = offset(sign, [b[22], b[23], b[24], b[25]])?;
     Some((stamp, 26))
 }
 
@@ -51,9 +49,18 @@ fn syslog(b: &[u8]) -> Option<(Stamp, usize)> {
     Some((stamp, 15))
 }
 
-/// Parses `2026-03-04T15:00:00Z`, with up to nine decimals, before a quote or at the end.
+/// Parses `+01:00` or `+0100`, after its sign, as seconds east of UTC.
 #[inline]
-fn utc_value(b: &[u8]) -> Option<(Stamp, usize)> {
+fn offset(sign: u8, [h1, h2, m1, m2]: [u8; 4]) -> Option<Zone> {
+    let hours = two(h1, h2).filter(|hours| *hours <= 18)?;
+    let minutes = two(m1, m2).filter(|minutes| *minutes < 60)?;
+    let seconds = (hours * 3600 + minutes * 60) as i32;
+    Some(Zone::Offset(if sign == b'-' { -seconds } else { seconds }))
+}
+
+/// Parses `2026-03-04T15:00:00Z` or `…+01:00`, with up to nine decimals, before a quote or at the end.
+#[inline]
+fn rfc_3339(b: &[u8]) -> Option<(Stamp, usize)> {
     let (head, rest) = b.split_first_chunk::<19>()?;
     if [head[4], head[7], head[10]] != *b"--T" {
         return None;
@@ -66,17 +73,24 @@ fn utc_value(b: &[u8]) -> Option<(Stamp, usize)> {
         nanos *= 10_u32.pow(9 - length as u32);
         length += usize::from(length > 0);
     }
-    if !matches!(rest[length..], [b'Z'] | [b'Z', b'"', ..]) {
+    let (zone, end) = match rest[length..] {
+        [b'Z', ..] => (Zone::Offset(0), length + 1),
+        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2, ..] => (offset(sign, [h1, h2, m1, m2])?, length + 6),
+        _ => return None,
+    };
+    if !matches!(rest[end..], [] | [b'"', ..]) {
         return None;
     }
     let year = two(head[0], head[1]).filter(|century| (19..22).contains(century))? * 100 + two(head[2], head[3])?;
     let day = valid_days(year, two(head[5], head[6])?, two(head[8], head[9])?)?;
-    Some((Stamp::utc(day * DAY + clock(&head[11..])?, nanos), 20 + length))
+    let mut stamp = Stamp::utc(day * DAY + clock(&head[11..])?, nanos);
+    stamp.zone = zone;
+    Some((stamp, head.len() + end))
 }
 
 #[inline]
 pub(super) fn parse(b: &[u8]) -> Option<(Stamp, usize)> {
-    utc_value(b).or_else(|| access_log(b)).or_else(|| syslog(b))
+    rfc_3339(b).or_else(|| access_log(b)).or_else(|| syslog(b))
 }
 
 #[cfg(test)]
@@ -86,7 +100,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_general_parser_agrees(
-            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] |[12][019]2[46]-[01][023]-[0-3][019]T[0-2][04]:00:[056]0(\.[019]{0,10})?Z\x22?"
+            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] |[12][019]2[46]-[01][023]-[0-3][019]T[0-2][04]:00:[056]0(\.[019]{0,10})?(Z|[-+][01][089]:[036]0)\x22?"
         ) {
             if let Some(found) = super::parse(text.as_bytes()) {
                 prop_assert_eq!(Some(found), super::super::date_first(text.as_bytes()));
