@@ -63,6 +63,7 @@ mod logs;
 mod logs_cli;
 mod logs_delivery;
 mod logs_entries;
+mod logs_errors;
 mod logs_extract;
 mod logs_fields;
 mod logs_patterns;

@@ -240,6 +240,8 @@ def logs() -> None:
         sample("logs list")
         writer.kill()
     sample("logs patterns", "app.log")
+    write("crash.log", "a.ShopException: x\n\tat a.Shop.main(Shop.java:3)\nCaused by: a.StockException: y\n")
+    sample("logs errors", "crash.log")
     sample("logs fields", "app.log")
     sample("logs stats", "app.log")
     write("pipeline.yaml", "data_dir: .\nsources: {in: {type: demo_logs, format: json}}\nsinks: {out: {type: blackhole, inputs: [in]}}")

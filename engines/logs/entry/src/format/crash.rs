@@ -3,7 +3,7 @@
 use super::header::{self, LevelRule};
 use super::level::{ERROR, UNKNOWN};
 use super::text::{contains, starts_with_any};
-use super::trace::is_trace;
+use super::trace::{is_rails_exception, is_trace};
 
 /// The kind of a crash's first line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +56,7 @@ const HEADLINES: &[(&str, Headline)] = {
         ("http: panic serving ", Failure),
         ("SIGSEGV: ", Failure),
         ("SIGABRT: ", Failure),
+        ("SIGQUIT: ", Failure),
         ("SIGBUS: ", Failure),
         ("SIGILL: ", Failure),
         ("SIGFPE: ", Failure),
@@ -170,13 +171,7 @@ pub(super) fn headline(line: &[u8]) -> Option<Headline> {
         }
         _ => false,
     };
-    // Rails prints `Module::NameError (message):`.
-    if line.ends_with(b"):")
-        && line
-            .split(|c| *c == b' ')
-            .next()
-            .is_some_and(|name| name.ends_with(b"Error"))
-    {
+    if is_rails_exception(line) {
         return Some(Headline::Exception);
     }
     if is_failure {

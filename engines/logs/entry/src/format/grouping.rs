@@ -171,6 +171,8 @@ impl EntryState {
                 self.level >= ERROR || self.level != INFO && !crash::is_top_level(next)
             }
             Headline::SyntaxLocation => self.section.is_none() && self.level >= ERROR,
+            // Rails logs an empty message, and then the exception.
+            Headline::Exception if self.section.is_none() && self.level >= ERROR && text.ends_with(b"):") => true,
             Headline::Exception => {
                 // Java and .NET announce an uncaught exception with other words.
                 let is_qualified = text.iter().take_while(|c| **c != b':').any(|c| *c == b'.');

@@ -102,13 +102,14 @@ enum Shape {
 }
 
 impl Shape {
-    /// Classifies a line that has no timestamp. It does not look for [`Shape::Trace`].
+    /// Classifies a line that has no timestamp. It finds [`Shape::Trace`] only where there is no doubt.
     #[inline]
     fn from_text(line: &[u8]) -> Shape {
         match (crash::headline(line), line) {
             (Some(headline), _) => Shape::Crash(headline),
             // rsyslog writes a tab as `#011`.
             (None, [] | [b' ' | b'\t', ..] | [b'#', b'0', b'1', b'1', ..]) => Shape::Indented,
+            (None, _) if trace::is_unindented_part(line) => Shape::Trace,
             (None, _) => Shape::Text,
         }
     }

@@ -11,7 +11,7 @@ use super::grouping::{EntryState, Role};
 use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, UNKNOWN, WARN};
 use super::text::without_colours;
-use super::trace::is_trace;
+use super::trace::{is_trace, starts_trace};
 use super::{Family, Profile, Quick, Shape, http, postgres};
 use crate::resolve::Resolver;
 use crate::stamp::{NONE, SECOND};
@@ -245,6 +245,9 @@ impl Reader {
         self.start(plain as u8, &text, NONE, line, 0);
         // PostgreSQL's prefix may have no time.
         self.entry.end = self.entry.backend.map_or(0, |_| end);
+        if plain > 0 && starts_trace(line, following) {
+            self.entry.end = end;
+        }
         plain as u8
     }
 
