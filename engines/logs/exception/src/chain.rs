@@ -49,12 +49,20 @@ fn first_exception(lines: &[Line<'_>], has_frames: bool) -> Option<(usize, Throw
         }
     };
     let within = |(at, text): (usize, &str)| Some((at, header::find(text)?));
-    // The first line is usually the logger's message, which may quote the exception. In `Error: a\nError: b` it is not.
+    // Without frames, a further line that starts with `Error:` is only prose.
     let is_specific = |(_, link): &(usize, Throwable)| has_frames || link.kind != "Error";
-    let own_line = numbered()
-        .skip(1)
-        .filter_map(at_start(Confidence::Certain))
-        .find(is_specific);
+    // The first line is usually the logger's message, which may quote the exception, but not with its namespace.
+    let is_qualified = |(_, link): &(usize, Throwable)| has_frames && link.class() != link.kind;
+    let first_line = numbered()
+        .take(1)
+        .find_map(at_start(Confidence::Certain))
+        .filter(is_qualified);
+    let own_line = first_line.or_else(|| {
+        numbered()
+            .skip(1)
+            .filter_map(at_start(Confidence::Certain))
+            .find(is_specific)
+    });
     let (at, link) = own_line.or_else(|| {
         has_frames.then_some(())?;
         (numbered().skip(1).find_map(at_start(Confidence::Qualified)))

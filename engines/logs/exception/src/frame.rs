@@ -95,6 +95,8 @@ fn parse_method(text: &str) -> Option<Frame> {
     let position = after
         .rsplit_once(" in ")
         .and_then(|(_, position)| position.rsplit_once(':'));
+    // Mono prints `<HASH>:0` if it knows no file.
+    let position = position.filter(|(file, _)| !file.starts_with('<'));
     let line = position.and_then(|(_, line)| line.rsplit(' ').next()?.parse().ok());
     let file = position.map_or("", |(file, _)| file);
     method

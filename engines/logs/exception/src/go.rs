@@ -4,9 +4,10 @@ use crate::{Frame, Language, LibraryTest, Throwable, UNTYPED, frame::split_posit
 
 /// Parses `/srv/cart.go:40 +0x1d`.
 fn parse_position(text: &str) -> Option<(&str, u32)> {
-    let position = text.split(' ').next()?;
-    let rest = &text[position.len()..];
-    let is_alone = rest.is_empty() || [" +0x", " (0x", " fp=0x"].iter().any(|start| rest.starts_with(start));
+    let offset = [" +0x", " (0x", " fp=0x"].iter().find_map(|start| text.find(start));
+    let position = &text[..offset.unwrap_or(text.len())];
+    // A message may end with a position too.
+    let is_alone = !position.contains(' ') || offset.is_some() && !position.contains(": ");
     split_position(position).filter(|(file, _)| is_alone && file.ends_with(".go"))
 }
 

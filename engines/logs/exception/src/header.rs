@@ -51,16 +51,18 @@ fn confidence(name: &str) -> Option<Confidence> {
 
 /// Parses a text that starts with a type. Also returns the evidence for that.
 pub(crate) fn parse(text: &str) -> Option<(Throwable, Confidence)> {
-    // Node brackets an error without a stack.
-    let bare = text
-        .strip_prefix('[')
-        .map(|rest| rest.trim_end_matches([' ', '{', ',', ']']));
+    // Node brackets an error without a stack, and Ruby inspects one as `#<RuntimeError: message>`.
+    let bracketed = text.strip_prefix('[').or(text.strip_prefix("#<"));
+    let bare = bracketed.map(|rest| rest.trim_end_matches([' ', '{', ',', ']', '>']));
     let (name, rest) = split_name(bare.unwrap_or(text));
     let confidence = confidence(name)?;
     let message = if rest.is_empty() {
         ""
     } else if let Some(message) = rest.strip_prefix(':') {
         message
+    } else if let Some(message) = rest.strip_prefix(" - ").filter(|_| rest.ends_with(':')) {
+        // Sinatra: `NoMethodError - message:`
+        message.trim_end_matches(':')
     } else if let Some(code) = rest.strip_prefix(" [").or(rest.strip_prefix('[')) {
         // Node: `TypeError [ERR_INVALID_URL]: message`
         code.split_once("]:")?.1
@@ -81,7 +83,9 @@ pub(crate) fn find(text: &str) -> Option<Throwable> {
     let starts = text.match_indices([' ', '"', '=']).map(|(at, _)| at + 1);
     let candidates = std::iter::once(0).chain(starts).take(MAX_WORDS);
     let found = candidates.filter_map(|start| parse(&text[start..]));
-    let mut found = found.filter(|(_, confidence)| *confidence == Confidence::Certain);
+    // Many exceptions of Ruby have no suffix.
+    let is_ruby = |link: &Throwable| link.kind.contains("::") && !link.message.is_empty();
+    let mut found = found.filter(|(link, confidence)| *confidence == Confidence::Certain || is_ruby(link));
     let (first, _) = found.next()?;
     // In `Unhandled Exception: System.IO.IOException: closed`, the first name is prose.
     let is_prose = SUFFIXES.contains(&first.kind.as_str());
