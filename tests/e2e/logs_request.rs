@@ -110,6 +110,19 @@ fn the_pane_shows_a_request_and_returns_to_its_filter() {
 }
 
 #[test]
+fn a_request_is_linked_across_hosts() {
+    let house = crate::fleet::fleet(&["web1", "web2"]);
+    house.file("hosts/web1/app.log", API);
+    house.file("hosts/web2/app.log", PAY);
+    let run = |id| house.run(&["fleet", "logs", "web1", "web2", "~/app.log", "--request", id]);
+    let output = String::from_utf8(run("7f3a9c01").stdout).unwrap();
+    assert_eq!(output.lines().count(), 5, "{output}");
+    assert!(output.contains(" web2: 2026-12-04 10:09:59.020 ERROR"), "{output}");
+    let errors = String::from_utf8(run("0badf00d").stderr).unwrap();
+    assert!(errors.contains("nothing matched; of 3 entries"), "{errors}");
+}
+
+#[test]
 fn a_repeated_message_counts_once_with_a_notice() {
     let house = House::new();
     house.file(

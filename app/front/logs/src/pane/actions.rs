@@ -213,12 +213,7 @@ impl LogView {
             spec("s", "open a shell at the log's location", Action::Shell),
             super::fields::compare_action(&snapshot),
             own(on_line("d, Enter", "describe the entry", Action::Describe(0))).hint("describe"),
-            own(on_line(
-                "R",
-                "show the entry's request in all open logs",
-                Action::ShowRequest,
-            ))
-            .hint("request"),
+            own(self.request_action()),
             on_line("p", "preview the entry, pretty-printed", Action::Describe(1)),
             spec("f", "follow new lines, or pause", Action::ToggleFollow).hint(follow_hint),
             spec("v", "show raw lines or readable rows", Action::ToggleRaw).hint(raw_hint),

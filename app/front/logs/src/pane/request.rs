@@ -1,8 +1,9 @@
 //! Shows the selected entry's request: its entries in all open logs, with the gaps between them.
 
-use qd_logs_view::{Anchor, RequestIds, Screen, Snapshot, plain};
+use qd_kit::ActionSpec;
+use qd_logs_view::{Anchor, EntryRows, RequestIds, Screen, Snapshot, plain};
 
-use super::{Context, Fallible, LogView, NO_LINE, jobs::RunningJob, view_state::ViewState};
+use super::{Context, Fallible, LogView, NO_LINE, actions::Action, jobs::RunningJob, view_state::ViewState};
 
 /// The request that was shown last. It is active while its filter is.
 pub(super) struct ShownRequest {
@@ -13,6 +14,20 @@ pub(super) struct ShownRequest {
 }
 
 impl LogView {
+    /// Returns the action, which takes room in the hints only while the selected entry has an ID.
+    pub(super) fn request_action(&self) -> ActionSpec<Action> {
+        let spec = ActionSpec::new("R", "show the entry's request in all open logs", Action::ShowRequest)
+            .require(self.nav.cursor.is_some(), NO_LINE);
+        // Only the drawn rows are used, so that listing the actions reads no log.
+        let rows = self.row_cache.lines.iter().rev().map(|line| &line.row);
+        let first = rows
+            .skip_while(|row| Some(row.pos) != self.nav.cursor)
+            .find(|row| !row.continues)
+            .cloned();
+        let has_id = first.is_some_and(|row| EntryRows::new(row).read("", RequestIds::from_entry).is_some());
+        if has_id { spec.hint("request") } else { spec }
+    }
+
     /// Starts the search for the IDs of the selected entry's request.
     pub(super) fn find_request(&mut self) -> Fallible {
         self.check_not_exporting()?;

@@ -2,11 +2,14 @@
 
 use std::sync::LazyLock;
 
+use memchr::memmem::Finder;
 use regex::Regex;
 
 use super::Entry;
 use crate::format::Format;
 
+/// The word that every summary has. Most lines lack it, and need no regular expression.
+static KEYWORD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("message"));
 static SUMMARY: LazyLock<Regex> = LazyLock::new(|| {
     // rsyslog and BSD's syslogd; journald's rate limit.
     Regex::new("message repeated ([0-9]+) times?|Suppressed ([0-9]+) messages").expect("the built-in pattern is valid")
@@ -17,7 +20,7 @@ impl Entry<'_> {
     #[inline]
     pub fn summarized_messages(&self) -> Option<u64> {
         // Access logs and applications' JSON never have these, and are not searched.
-        if !self.format.is_none_or(Format::has_text_fields) || !SUMMARY.is_match(self.head) {
+        if !self.format.is_none_or(Format::has_text_fields) || KEYWORD.find(self.head.as_bytes()).is_none() {
             return None;
         }
         SUMMARY
