@@ -6,6 +6,7 @@ mod layout;
 mod new_since;
 mod pane;
 mod services;
+mod store;
 mod tasks;
 
 pub use pane::log_options;

@@ -109,6 +109,9 @@ pub(crate) struct PipeState {
     pub(crate) origin: Arc<Origin>,
     /// The part of the log that the program cannot read, although it runs.
     pub(crate) omission: Mutex<Option<String>>,
+    /// The same, as the caller has reported it.
+    pub(crate) reported_omissions: Mutex<Vec<String>>,
+    pub(crate) warnings: Mutex<Vec<String>>,
     /// Whether [`History::Recent`] has left out entries.
     pub(crate) lacks_history: AtomicBool,
     changed: Wake,
@@ -128,6 +131,8 @@ impl PipeState {
             status: FollowStatus::new(Arc::clone(&changed)),
             origin: Arc::default(),
             omission: Mutex::default(),
+            reported_omissions: Mutex::default(),
+            warnings: Mutex::default(),
             lacks_history: AtomicBool::new(false),
             changed,
             group: Mutex::default(),
@@ -187,7 +192,36 @@ pub struct LogPipe {
 impl LogPipe {
     /// Records why the source ended, for [`crate::SourceState::ended`].
     pub fn finish(self, reason: String) {
+        self.set_ended(reason);
+    }
+
+    /// Does the same as [`LogPipe::finish`], for a pipe that is shared.
+    pub fn set_ended(&self, reason: String) {
         *self.state.ended.lock() = Some(reason);
+        (self.state.changed)();
+    }
+
+    /// Reports a part of the log that was not read, for [`crate::SourceState::omissions`]. Repeats are ignored.
+    pub fn add_omission(&self, text: String) {
+        self.add_message(&self.state.reported_omissions, text);
+    }
+
+    /// Reports an assumption, for [`crate::SourceState::warnings`]. Repeats are ignored.
+    pub fn add_warning(&self, text: String) {
+        self.add_message(&self.state.warnings, text);
+    }
+
+    /// Adds a line to [`crate::SourceState::notes`], like a program's stderr.
+    pub fn add_note(&self, text: &str) {
+        self.state.push_stderr(text.as_bytes());
+    }
+
+    fn add_message(&self, messages: &Mutex<Vec<String>>, text: String) {
+        let mut messages = messages.lock();
+        if !messages.contains(&text) {
+            messages.push(text);
+        }
+        drop(messages);
         (self.state.changed)();
     }
 

@@ -598,7 +598,11 @@ impl Shared {
             }
             let profile = index.profile.clone().unwrap_or_else(Profile::plain);
             let (mut omissions, mut warnings) = (source.omissions(&index), profile.warnings.clone());
-            omissions.extend(program.and_then(|p| p.omission.lock().clone()));
+            if let Some(program) = program {
+                omissions.extend(program.omission.lock().clone());
+                omissions.extend_from_slice(&program.reported_omissions.lock());
+                warnings.extend_from_slice(&program.warnings.lock());
+            }
             warnings.extend(source.host_zone().and_then(|host| host.warning));
             warnings.extend(crate::notices::pipe_order(source).filter(|_| self.sources.load().len() == 1));
             warnings.extend(mixed_zones.take_if(|(id, _)| *id == source.id).map(|(_, text)| text));

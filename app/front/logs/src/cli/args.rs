@@ -72,7 +72,8 @@ impl ReadingArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ViewArgs {
     /// Files, directories, `-`, `container://name`, `docker://name`, `kube://namespace/pod[/container]`,
-    /// `journal://[unit]` or `ssh://host/path` (default: this host's logs)
+    /// `journal://[unit]`, `ssh://host/path`, `opensearch://host/index` or `elasticsearch://host/index` (default:
+    /// this host's logs)
     pub(crate) paths: Vec<String>,
     /// Show only entries that match this filter; repeatable
     #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
@@ -102,8 +103,8 @@ pub(crate) enum OutputFormat {
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct InputArgs {
-    /// Files, directories, `container://name`, `docker://name`, `journal://[unit]` or `ssh://host/path`; `-` reads
-    /// standard input
+    /// Files, directories, `container://name`, `docker://name`, `journal://[unit]`, `ssh://host/path`,
+    /// `opensearch://host/index` or `elasticsearch://host/index`; `-` reads standard input
     #[arg(required_unless_present = "filter")]
     pub(crate) paths: Vec<String>,
     /// Keep only entries that match this filter, such as `status:5xx duration:>1s agent:*bot* -healthz`, or a VRL

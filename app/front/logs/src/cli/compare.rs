@@ -2,6 +2,7 @@
 
 use qd_command::{Cli, Failure, output};
 use qd_logs_stats::{Comparison, Finding};
+use qd_pane::service_logs::LogExtent;
 use serde_json::{Value, json};
 
 use super::{
@@ -9,7 +10,10 @@ use super::{
     input::Input,
     progress::with_progress,
 };
-use crate::field_text::{TOO_MANY_FIELDS, sentence, sides, verdict};
+use crate::{
+    field_text::{TOO_MANY_FIELDS, sentence, sides, verdict},
+    store::Pushdown,
+};
 
 /// Prints up to `limit` findings, or all for 0.
 pub(super) fn run(
@@ -28,7 +32,16 @@ pub(super) fn run(
         ));
     }
     let limit = args.result_limit(limit)?;
-    let (input, now) = (Input::open(cli, args, reading)?, qd_kit::now());
+    let is_range = |text: &String| qd_core::filter::parse(text).is_ok_and(|query| query.conjuncts().is_empty());
+    let has_terms = !args.filter.iter().all(is_range) || !args.filter_out.is_empty();
+    // A time range alone is compared with all other times.
+    let pushdown = if has_terms || args.level.is_some() || args.grep.is_some() {
+        Pushdown::Range
+    } else {
+        Pushdown::Nothing
+    };
+    let input = Input::open_with(cli, args, reading, LogExtent::Present, pushdown)?;
+    let now = qd_kit::now();
     let collect = || Comparison::collect(&input.view, &|_| now.clone(), &|| false);
     let mut comparison = with_progress(&input.view, collect).map_err(Failure::failed)?;
     comparison.findings.truncate(limit.unwrap_or(usize::MAX));

@@ -14,6 +14,7 @@ use super::{
     progress::with_progress,
     readable::ReadablePrinter,
 };
+use crate::store::Pushdown;
 
 /// The maximum number of columns that `--fields all` adds.
 const MAX_FIELD_COLUMNS: usize = 1000;
@@ -51,8 +52,14 @@ pub(super) fn run(cli: &Cli, args: &QueryArgs, limit: Option<usize>) -> Result<(
     } else {
         LogExtent::Present
     };
-    let mut input = Input::open_with(cli, &args.input, &args.reading, extent)?;
-    let (view, selection) = (input.view.clone(), args.selection(limit));
+    let selection = args.selection(limit);
+    let pushdown = if selection.before > 0 || selection.after > 0 {
+        Pushdown::Range
+    } else {
+        Pushdown::RangeAndTerms
+    };
+    let mut input = Input::open_with(cli, &args.input, &args.reading, extent, pushdown)?;
+    let view = input.view.clone();
     let mut all_fields = Vec::new();
     if args.wants_all_fields() && args.output == OutputFormat::Csv {
         all_fields = with_progress(&view, || field_names(&view, selection)).map_err(Failure::failed)?;

@@ -12,12 +12,16 @@ use qd_command::{Cli, Failure, ResultExt, output::print_stderr};
 use qd_core::Severity;
 use qd_kit::now;
 use qd_logs_condition::AuditedFilter;
+use qd_logs_elasticsearch::{Client, Location, ReadMode, Selection};
 use qd_logs_view::{FilterKind, Job, Pattern, SharedPredicate, View};
 use qd_os::text::escape_line;
 use qd_pane::service_logs::{LogExtent, LogReader};
 
 use super::args::{InputArgs, ReadingArgs};
-use crate::services::JOURNAL;
+use crate::{
+    services::JOURNAL,
+    store::{self, Pushdown, StoreSource},
+};
 
 /// The exit status when a part of the input or of the result was left out.
 pub(super) const EXIT_INCOMPLETE: u8 = 3;
@@ -55,6 +59,28 @@ fn add_from_reader(view: &View, reader: &LogReader, location: &str, extent: LogE
         .map_err(Failure::failed)
 }
 
+/// Adds a store, and downloads its present documents.
+fn add_store(view: &View, location: &str, selection: Selection, extent: LogExtent) -> Result<(), Failure> {
+    let location: Location = location.parse().map_err(Failure::usage)?;
+    let name = location.name();
+    let failure = |error| Failure::failed(format!("{name}: {error}"));
+    let client = Client::new(location).map_err(failure)?;
+    let mode = if extent == LogExtent::Followed {
+        ReadMode::Follow
+    } else {
+        ReadMode::Once
+    };
+    let (source, runtime) = (StoreSource::add(view, &name)?, store::runtime()?);
+    let pipe = Arc::clone(&source.pipe);
+    let mut reader = source.into_reader(client, selection, mode);
+    runtime.block_on(reader.download()).map_err(failure)?;
+    let feed = move || runtime.block_on(store::feed(reader, &pipe, mode));
+    std::thread::Builder::new()
+        .spawn(feed)
+        .context("cannot start a thread")?;
+    Ok(())
+}
+
 /// The end of a thread's output, which fails if the thread did.
 struct ReadOutcome(Option<JoinHandle<io::Result<()>>>);
 
@@ -81,7 +107,15 @@ impl InputArgs {
         let mut filters = self.filter.iter();
         if self.paths.is_empty() {
             let path = filters.find(|text| Path::new(text).exists() || qd_logs_view::is_location(text));
-            let fix = path.map_or("name a file, or `-` for standard input".to_owned(), |path| hint(path));
+            // A store's location may have a password, and is not repeated.
+            let path = path.map(|text| {
+                if Location::has_scheme(text) {
+                    "LOCATION"
+                } else {
+                    text.as_str()
+                }
+            });
+            let fix = path.map_or("name a file, or `-` for standard input".to_owned(), hint);
             return Err(Failure::usage(format!("no log was given: {}", escape_line(&fix))));
         }
         if let Some(path) = filters.find(|text| text.ends_with(".log") && Path::new(text).is_file()) {
@@ -120,18 +154,20 @@ pub(super) struct Input<'a> {
 
 impl<'a> Input<'a> {
     pub(super) fn open(cli: &Cli, args: &'a InputArgs, reading: &ReadingArgs) -> Result<Self, Failure> {
-        Self::open_with(cli, args, reading, LogExtent::Present)
+        Self::open_with(cli, args, reading, LogExtent::Present, Pushdown::RangeAndTerms)
     }
 
-    /// As [`Input::open`], but it can follow the logs.
+    /// As [`Input::open`], but it can follow the logs, and keep a store from applying the filters.
     pub(super) fn open_with(
         cli: &Cli,
         args: &'a InputArgs,
         reading: &ReadingArgs,
         extent: LogExtent,
+        mut pushdown: Pushdown,
     ) -> Result<Self, Failure> {
         args.check_paths()?;
-        let options = crate::log_options(&log_config(cli), |key| reading.get(key)).map_err(Failure::usage)?;
+        let (config, started) = (log_config(cli), now());
+        let options = crate::log_options(&config, |key| reading.get(key)).map_err(Failure::usage)?;
         let create = if extent == LogExtent::Followed {
             View::for_following
         } else {
@@ -139,7 +175,7 @@ impl<'a> Input<'a> {
         };
         let view = create(options).map_err(Failure::failed)?;
         view.set_extractors(reading.extractors()?);
-        for path in &args.paths {
+        for path in args.paths.iter().filter(|path| !Location::has_scheme(path)) {
             match crate::services::reader(cli.fronts, path) {
                 Some(reader) => add_from_reader(&view, reader, path, extent)?,
                 // Without a start, the followed journal has only its last entries.
@@ -155,14 +191,15 @@ impl<'a> Input<'a> {
         let mut audits = Vec::new();
         for (kind, texts) in [(FilterKind::In, &args.filter), (FilterKind::Out, &args.filter_out)] {
             for text in texts {
-                let predicate: SharedPredicate = if let Some(result) = qd_logs_patterns::compile_filter(text, &now()) {
+                let predicate: SharedPredicate = if let Some(result) = qd_logs_patterns::compile_filter(text, &started)
+                {
                     result
                         .map_err(|errors| Failure::usage(errors.first().map(ToString::to_string).unwrap_or_default()))?
-                } else if let Some(audit) = AuditedFilter::new(text, &now()) {
+                } else if let Some(audit) = AuditedFilter::new(text, &started) {
                     audits.push((kind, Arc::clone(&audit)));
                     audit
                 } else {
-                    qd_logs_condition::predicate(text, &now()).map_err(Failure::usage)?
+                    qd_logs_condition::predicate(text, &started).map_err(Failure::usage)?
                 };
                 view.add_filter(kind, text, predicate, true).map_err(Failure::usage)?;
             }
@@ -172,12 +209,20 @@ impl<'a> Input<'a> {
                 .map_err(Failure::usage)?;
         }
         if let Some(text) = args.time.to_filter()? {
-            let predicate = qd_logs_condition::predicate(&text, &now()).map_err(Failure::usage)?;
+            let predicate = qd_logs_condition::predicate(&text, &started).map_err(Failure::usage)?;
             view.add_filter(FilterKind::In, &text, predicate, true)
                 .map_err(Failure::usage)?;
         }
         if let Some(level) = &args.level {
             view.set_level(Some(level.parse::<Severity>().map_err(Failure::usage)?));
+        }
+        if store::has_user_format(&config, reading.get("format")) || !view.extractors().is_empty() {
+            pushdown = pushdown.min(Pushdown::Range);
+        }
+        // A store is searched last, so that an invalid filter fails at once.
+        for path in args.paths.iter().filter(|path| Location::has_scheme(path)) {
+            let filters = Vec::from_iter(args.filter.iter().cloned().chain(args.time.to_filter()?));
+            add_store(&view, path, store::selection(&filters, pushdown, &started), extent)?;
         }
         Ok(Self {
             view,
@@ -202,6 +247,18 @@ impl<'a> Input<'a> {
             && (counts.entries == 0 || !counts.terms.is_empty())
         {
             counts.describe(&now()).iter().for_each(|line| print_stderr(line));
+        }
+        // Those counts lack the documents that a store has excluded.
+        let snapshot = self.view.snapshot();
+        for source in snapshot
+            .sources
+            .iter()
+            .filter(|source| Location::has_scheme(&source.name))
+        {
+            let is_problem = |note: &&String| source.omissions.contains(note) || source.warnings.contains(note);
+            for note in source.notes.iter().filter(|note| !is_problem(note)) {
+                print_stderr(&format!("{}: {note}", source.name));
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use qd_command::{Cli, Failure, LocationResolver, ResultExt, filter::FilterArgs, pane, session, time::TimeArgs};
+use qd_logs_elasticsearch::Location;
 use rustix::{
     fs::{FallocateFlags, fallocate},
     io::Errno,
@@ -63,6 +64,12 @@ pub(super) fn reading_settings(reading: &ReadingArgs) -> Result<Vec<(&'static st
 pub(super) fn location(cli: &Cli, text: &str) -> Result<String, Failure> {
     if !qd_logs_view::is_location(text) {
         return absolute(text);
+    }
+    if Location::has_scheme(text) {
+        // A location with a password must not reach the session, which would save it.
+        text.parse::<Location>().map_err(Failure::usage)?;
+        let base = std::env::current_dir().context("cannot read the working directory")?;
+        return Ok(Location::with_absolute_paths(text, &base));
     }
     let mut resolvers = cli.fronts.extensions::<LocationResolver>();
     let resolver = resolvers.find(|it| text.split_once("://").is_some_and(|(scheme, _)| scheme == it.scheme));

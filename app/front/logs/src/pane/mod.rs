@@ -41,6 +41,7 @@ mod selection;
 mod service;
 mod service_list;
 mod sources;
+mod stores;
 mod tail_only;
 mod text;
 mod view;
@@ -67,7 +68,7 @@ const TEMPLATE: PaneTemplate = PaneTemplate {
         Field::new(
             "path",
             FieldKind::Path,
-            "A file, directory, glob or URL: /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path. Default: the machine's logs",
+            "A file, directory, glob or URL: /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path, opensearch://host:9200/logs-*. Default: the machine's logs",
         ),
         Field::new(
             "filter",
@@ -193,6 +194,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         fronts: context.fronts,
         bus: Arc::clone(context.bus),
         limits_journals: is_companion,
+        has_user_format: crate::store::has_user_format(&context.session.logs, option(spec, "format")),
     };
     let mut opened = sources::open_all(&locations, &options, &source_context);
     if is_default && opened.is_err() {

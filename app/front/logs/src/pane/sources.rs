@@ -10,13 +10,15 @@ use parking_lot::Mutex;
 use qd_bus::Bus;
 use qd_core::Overflow;
 use qd_kit::format::plural;
+use qd_logs_elasticsearch::Location;
 use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, plain};
 use qd_mux::PaneSpec;
 use qd_pane::{Fronts, view::new_pane};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use super::{
-    Context, Fallible, LogView, NO_LINE, containers, navigate::Navigation, publish::Publisher, view_state::add_filter,
+    Context, Fallible, LogView, NO_LINE, containers, navigate::Navigation, publish::Publisher, stores::StoreFeeds,
+    view_state::add_filter,
 };
 
 const MAX_LIVE_RECORDS: usize = 100_000;
@@ -31,6 +33,7 @@ pub(super) struct SourceContext {
     pub(super) bus: Arc<Bus>,
     /// Whether only the last entries of a unit's journal are read, because no user has turned to it.
     pub(super) limits_journals: bool,
+    pub(super) has_user_format: bool,
 }
 
 /// The tasks that copy other panes' records and containers' logs into the view. Dropping the last clone stops them.
@@ -42,6 +45,7 @@ pub(super) struct Feeds {
     pub(super) labels: Arc<Mutex<BTreeMap<u32, String>>>,
     /// The keys of the logs that selectors have found, since two may select the same pod.
     pub(super) selected: Arc<Mutex<HashSet<String>>>,
+    pub(super) stores: Arc<StoreFeeds>,
 }
 
 impl Feeds {
@@ -89,9 +93,10 @@ pub(super) fn system_logs() -> &'static str {
     }
 }
 
-/// Resolves a relative path. URLs stay as they are.
+/// Resolves a relative path, or those among the options of a store. Other URLs stay as they are.
 fn absolute(location: &str, base: Option<&str>) -> String {
     match base {
+        Some(base) if Location::has_scheme(location) => Location::with_absolute_paths(location, Path::new(base)),
         Some(base) if !is_location(location) && location != "-" => Path::new(base).join(location).display().to_string(),
         _ => location.to_owned(),
     }
@@ -107,6 +112,7 @@ pub(super) fn open_all(locations: &[String], options: &Options, context: &Source
         tasks: Arc::default(),
         labels: Arc::default(),
         selected: Arc::default(),
+        stores: Arc::default(),
     };
     for location in locations {
         open_one(&view, location, &feeds)?;
@@ -118,6 +124,9 @@ pub(super) fn open_all(locations: &[String], options: &Options, context: &Source
 /// a pipeline's `pane` sink, with that name.
 fn open_one(view: &View, location: &str, feeds: &Feeds) -> Fallible<usize> {
     let location = &*super::root::effective_location(feeds.context.fronts, location);
+    if Location::has_scheme(location) {
+        return feeds.stores.open(view, location).map(|()| 1);
+    }
     if let Some((id, label)) = containers::open(view, location, feeds)? {
         feeds.labels.lock().insert(id, label);
         return Ok(1);
@@ -146,7 +155,7 @@ impl LogView {
         let location = if is_path {
             self.resolve(text).display().to_string()
         } else {
-            text.to_owned()
+            absolute(text, self.base_dir.to_str())
         };
         let (logs, feeds, added) = (self.logs.clone(), self.feeds.clone(), location.clone());
         let locations = vec![location.clone()];
@@ -348,6 +357,7 @@ mod tests {
             fronts,
             bus,
             limits_journals: false,
+            has_user_format: false,
         }
     }
 

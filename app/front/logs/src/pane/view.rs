@@ -409,6 +409,7 @@ impl LogView {
         show_error(self.poll_opening(cx), cx);
         self.follow_culprit(cx);
         self.index_for_filter();
+        self.update_stores(cx);
         show_error(self.poll_service(), cx);
         show_error(self.retry_service(cx), cx);
         show_error(self.limit_unattended_log(cx), cx);
