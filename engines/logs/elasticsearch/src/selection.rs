@@ -16,9 +16,10 @@ const MAX_WORD_BYTES: usize = 128;
 /// A server that compares in floating point is exact up to this number.
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
 /// The viewer computes or replaces fields whose last name contains one of these, such as by unwrapping a message.
-const REWRITTEN_NAMES: [&str; 10] = [
+const REWRITTEN_NAMES: [&str; 11] = [
     "body",
     "content",
+    "description",
     "level",
     "line",
     "message",
@@ -129,8 +130,8 @@ fn condition(expr: &Expr, schema: &Schema) -> Option<Condition> {
 /// Returns whether a filter sees the document's own value for this name, if it has one.
 fn is_stored_field(name: &str, schema: &Schema) -> bool {
     let last = name.rsplit('.').next().unwrap_or(name).to_ascii_lowercase();
-    let is_rewritten =
-        matches!(last.as_str(), "event" | "log") || REWRITTEN_NAMES.iter().any(|part| last.contains(part));
+    let is_rewritten = matches!(last.as_str(), "event" | "log" | "logentry" | "logs" | "raw")
+        || REWRITTEN_NAMES.iter().any(|part| last.contains(part));
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
     is_plain && !is_rewritten && schema.get(name).is_none()
 }

@@ -121,13 +121,27 @@ impl Object {
 
     /// Adds a member. If its name has another value already, objects are merged, and anything else gets the prefix.
     pub(super) fn add(&mut self, name: String, value: Json, prefix: &str) {
+        // A dotted name and a nested member can spell the same path, and the later one would hide the other.
+        let is_compared = self.0.len() <= MAX_COMPARED_MEMBERS;
+        let has_dotted_members = || self.0.iter().any(|(other, _)| path_below(other, &name).is_some());
+        let value = match value {
+            Json::Object(inner) if is_compared && has_dotted_members() => {
+                for (member, value) in inner.0 {
+                    self.add(format!("{name}.{member}"), value, prefix);
+                }
+                return;
+            }
+            other => other,
+        };
+        let is_hiding =
+            is_compared && name.contains('.') && self.get(&name).is_some_and(|known| known.scalar() != value.scalar());
         let mut compared = self.0.iter_mut().take(MAX_COMPARED_MEMBERS);
         match (compared.find(|(other, _)| *other == name), value) {
-            (None, value) => self.0.push((name, value)),
+            (None, value) if !is_hiding => self.0.push((name, value)),
             (Some((_, Json::Object(known))), Json::Object(other)) => known.merge(other, prefix),
             (Some((_, known)), value) if *known == value => {}
             (Some((_, known)), value) if known.scalar().is_some() && known.scalar() == value.scalar() => {}
-            (Some(_), value) => self.0.push((format!("{prefix}.{name}"), value)),
+            (_, value) => self.0.push((format!("{prefix}.{name}"), value)),
         }
     }
 
