@@ -26,9 +26,10 @@ fn is_distinctive(id: &str) -> bool {
     match id.len() {
         0..4 => false,
         4..8 => has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) && !id.starts_with("req-"),
-        // Shorter words are placeholders, such as `undefined`.
-        8..10 => has(|byte| matches!(byte, b'1'..=b'9')),
-        _ => has(|byte| !matches!(byte, b'0' | b'-')),
+        _ if id.bytes().all(|byte| matches!(byte, b'0' | b'-')) => false,
+        // A word of this length is a placeholder, such as `undefined`.
+        8..10 => has(u8::is_ascii_digit) || id.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        _ => true,
     }
 }
 
@@ -156,5 +157,39 @@ impl View {
             request.is_partial |= found.is_partial;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn linked(first: &str, entries: &[[&str; 2]]) -> RequestIds {
+        let mut request = RequestIds::new(first.to_owned());
+        entries.iter().for_each(|ids| request.link(&ids.map(str::to_owned)));
+        request
+    }
+
+    #[test]
+    fn counters_placeholders_and_other_requests_are_not_linked() {
+        let entries = [
+            ["0badf00d", "4bf92f3577b34da6"],
+            ["17", "4bf92f3577b34da6"],
+            ["0badf00d", "undefined"],
+            ["0badf00d", "0000000000000000"],
+            ["7f3a9c01", "aaaa2f3577b34da6"],
+        ];
+        assert_eq!(linked("0badf00d", &entries).ids(), ["0badf00d", "4bf92f3577b34da6"]);
+        assert_eq!(linked("17", &entries).filter(), "request_id:/^17$/ OR trace_id:/^17$/");
+    }
+
+    #[test]
+    fn too_many_ids_get_a_warning() {
+        let mut request = RequestIds::new("4bf92f3577b34da6".to_owned());
+        for n in 0..MAX_IDS {
+            assert_eq!(request.warning(), None);
+            request.link(&[format!("request-{n}"), "4bf92f3577b34da6".to_owned()]);
+        }
+        assert!(request.warning().is_some() && request.ids().len() == MAX_IDS);
     }
 }
