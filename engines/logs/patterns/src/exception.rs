@@ -106,18 +106,19 @@ impl<'a> TextFields<'a> {
     }
 
     fn parse(&self, prefix: &str, stack: &str, logged: &str) -> Option<Exception> {
-        let parse = |mut text: String| {
-            self.write_causes(&mut text, prefix);
-            Catalog::current().exception(&text)
+        let mut text = String::new();
+        write_stack(&mut text, stack);
+        // Go's stacks have no type or message of their own, unless a panic precedes them.
+        let names_type = |found: Exception| {
+            let outermost = found.outermost();
+            outermost.is_typed() && (outermost.line_index.is_some() || !outermost.message.is_empty())
         };
-        let mut alone = String::new();
-        write_stack(&mut alone, stack);
-        let is_complete = |found: &Exception| found.outermost().is_typed() && found.outermost().line_index.is_some();
-        parse(alone).filter(is_complete).or_else(|| {
-            let mut text = String::new();
+        if !Catalog::current().exception(&text).is_some_and(names_type) {
+            text.clear();
             self.write_exception(&mut text, prefix, stack, logged);
-            parse(text)
-        })
+        }
+        self.write_causes(&mut text, prefix);
+        Catalog::current().exception(&text)
     }
 
     /// Parses an object that has a type, but no stack, as Monolog writes by default.
