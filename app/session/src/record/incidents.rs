@@ -1,6 +1,10 @@
 //! Announces the outages that panes report, shows them in the bars, and chooses where `go-to-incident` leads.
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use qd_core::{Record, Severity};
 use qd_kit::format;
@@ -27,6 +31,8 @@ use crate::{
 const TOAST_MARGIN: usize = 6;
 /// The longest name of a service in the status line.
 const MAX_NAME_COLUMNS: usize = 20;
+/// The least time between two bells. A cause and its victims can be found apart, some seconds before their link is.
+const MIN_BELL_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(super) struct IncidentState {
@@ -37,6 +43,18 @@ pub(super) struct IncidentState {
     is_stale: bool,
     /// The incident that `go-to-incident` went to last, and the tab in which that ended.
     visited: Option<(String, Option<TabId>)>,
+    last_bell: Option<Instant>,
+}
+
+impl IncidentState {
+    /// Returns whether an outage that begins now rings the bell.
+    fn admit_bell(&mut self, now: Instant) -> bool {
+        let is_admitted = self.last_bell.is_none_or(|last| now >= last + MIN_BELL_INTERVAL);
+        if is_admitted {
+            self.last_bell = Some(now);
+        }
+        is_admitted
+    }
 }
 
 /// The place to which `go-to-incident` leads.
@@ -119,7 +137,9 @@ impl Records {
         }
         if changes.iter().any(|(transition, _)| *transition == Transition::Began) {
             state.visited = None;
-            clients.ring_bell();
+            if state.admit_bell(now) {
+                clients.ring_bell();
+            }
         }
         for (transition, entry) in changes {
             self.announce_incident(transition, &entry, model, clients, settings, chrome);
@@ -277,5 +297,17 @@ impl Records {
         if let Some((_, tab)) = &mut self.incidents.visited {
             *tab = model.active_tab().map(|tab| tab.id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outages_that_begin_together_ring_once() {
+        let (mut state, start) = (IncidentState::default(), Instant::now());
+        let rings = [0, 3, 14, 15].map(|second| state.admit_bell(start + Duration::from_secs(second)));
+        assert_eq!(rings, [true, false, false, true]);
     }
 }
