@@ -19,7 +19,7 @@ use crate::{
 
 const OLDER_REASON: &str = "its qd is older, and would read this query differently";
 const OLDER_WARNING: &str =
-    "its qd is older, and may miss fields or compare them as text (5xx, 1s, networks): upgrade it";
+    "its qd is older, and may miss fields or compare them as text (5xx, 1s, lists, networks): upgrade it";
 
 /// Applies the limits that an honest collector keeps to.
 pub(crate) fn bound(message: &mut Message) {
@@ -90,6 +90,7 @@ impl Host {
         };
         let (mut current, mut notes) = (query.clone(), LogSummary::default());
         (current.needs_typed_fields, current.has_checkpoints) = (true, state.reconnects);
+        current.needs_extended_filters = Filters::new(query).is_ok_and(|filters| filters.is_extended);
         match &state.checkpoint {
             Some(checkpoint) => (current.resume, current.tail, current.limit) = (Some(checkpoint.clone()), None, None),
             None => skip_gap(&mut current, state, &mut notes),
@@ -122,7 +123,7 @@ impl Host {
     /// return another result and they can copy all of the files.
     async fn query_older(&self, mut query: LogQuery, state: &mut QueryState, results: &Sender<Message>) -> Result<()> {
         let is_unsupported = matches!(query.output, LogOutput::Stats(_)) || !query.settings.is_empty();
-        let may_differ = Filters::new(&query).is_ok_and(|filters| filters.uses_fields);
+        let may_differ = Filters::new(&query).is_ok_and(|filters| filters.uses_fields || filters.is_extended);
         let ((mut channel, platform), mut listed) = (self.prepare().await?, LogSummary::default());
         let reader = Reader::new(&mut channel, &query, &mut listed).await?;
         let fits = reader.can_copy_all(&mut channel, &mut listed).await?;

@@ -365,6 +365,10 @@ pub struct LogQuery {
     /// Whether fields must be compared by their types. Collectors that compare them as text refuse the query.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_typed_fields: bool,
+    /// Whether the query has lists, comparisons with spaces or derived fields. Collectors that would find nothing for
+    /// those refuse it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_extended_filters: bool,
     /// Keys and values for `qd_logs_view::SourceRule::set`, which apply to all logs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<(String, String)>,
