@@ -49,8 +49,9 @@ for name, script in {
     Path("/run/bin", name).write_text(f"#!/bin/sh\n{script}\n")
     Path("/run/bin", name).chmod(0o755)
 
-# Commands that install a release or build one, by the suite that covers them.
-OTHER_SUITES = {"sha256sum ": "release-archive", "sudo tar ": "release-archive", "sudo apt ": "release-archive", "cargo ": "cargo-install"}
+# Commands that install a release, build one or need a cluster, by the suite that covers them.
+OTHER_SUITES = {"sha256sum ": "release-archive", "sudo tar ": "release-archive", "sudo apt ": "release-archive", "cargo ": "cargo-install",
+                "qd map deployment/": "kube-findings"}
 # Commands for a terminal outside the session, and what each must show there.
 OUTSIDE = {
     "qd attach -c": "work +1 console",
@@ -78,6 +79,27 @@ TOOLS = {
     "make 2>&1 | qd logs": "no makefile found",
     "qd logs nginx -p err": r"(?s)\A(?!.*worker started).*upstream timed out",
 }
+# Commands that ask or wait in the session's shell: what each shows in turn, and the reader's key.
+DIALOGS = {
+    "qd manage edit nginx": [("the likeliest file first", "\r")],
+    "qd manage restart shop": [("y restart shop", "y"), ("qd keeps watching", "q")],
+    "qd manage reload nginx": [("y reload nginx", "y"), ("qd keeps watching", "q")],
+    "qd manage revert shop": [(r"(?s)- port = 3.*\+ port = 2.*Esc cancel", "y"), ("y restart shop", "y"), ("qd keeps watching", "q")],
+    "qd manage revert --file": [(r"(?s)- port = 4.*\+ port = 3.*Esc cancel", "y")],
+}
+# nginx on port 8080, and a shop whose configuration has a backup. Their init scripts and files are in a private overlay of /etc.
+SERVICES = r"""mkdir /srv/upper /srv/work /var/log/nginx
+    mount -t overlay -o lowerdir=/etc,upperdir=/srv/upper,workdir=/srv/work none /etc
+    mount -t tmpfs none /var/lib/nginx; mount -t tmpfs none /etc/nginx/sites-enabled; mkdir -p /etc/shop
+    echo 'server { listen 8080; }' >/etc/nginx/sites-enabled/shop
+    echo 'port = 2' >/etc/shop/shop.ini.bak; touch -d -1hour /etc/shop/shop.ini.bak
+    echo 'port = 3' >/etc/shop/shop.ini
+    printf '%s\n' "#!$(realpath "$(command -v python3)")" 'import signal, socket' \
+        'listener = socket.create_server(("127.0.0.1", 8081))' 'signal.pause()' >/run/bin/shop
+    printf '%s\n' '#!/bin/sh' '[ ! -e /run/shop.pid ] || kill "$(cat /run/shop.pid)"' \
+        'setsid /run/bin/shop --config /etc/shop/shop.ini </dev/null >/dev/null 2>&1 &' 'echo $! >/run/shop.pid' >/etc/init.d/shop
+    chmod +x /run/bin/shop /etc/init.d/shop; /etc/init.d/shop start; nginx
+    until curl -so /dev/null 127.0.0.1:8080 && grep -q ':1F91 ' /proc/net/tcp; do sleep .1; done"""
 ACCESS_LINE = '127.0.0.1 - - [10/Oct/2026:13:55:36 +0000] "GET /api/a HTTP/1.1" 503 12 "-" "curl"'
 MANIFESTS = """apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
@@ -109,6 +131,12 @@ PREPARE = {
     "qd logs query access.log --tail": f"echo '{ACCESS_LINE}' >>access.log",
     "qd logs query app.log --level": f"echo '{ACCESS_LINE} rt=2.5 request_id=r422' | tee access.log >app.log",
     "qd logs stats access.log": f"[ -e access.log ] || echo '{ACCESS_LINE}' >access.log",
+    "qd logs errors app.log --changed --new-since 14:05": "mkdir /srv/shop; ln -s . /srv/shop/current; "
+    "date '+%F %T INFO deploying v42%n%F %T ERROR cannot pay' >app.log",
+    # The session must have seen the revert before the next edit.
+    "qd manage revert --file": """seen() { until qd records event:file-changed --json | grep -q "$1"; do sleep .2; done; }
+        seen 'port = 2'; echo 'port = 4' >/etc/shop/shop.ini; seen 'port = 4'""",
+    "qd host report --file incident.qdb": "qd action export incident.qdb",
     "qd logs view --view": "mkdir -p xdg/quarterdeck/logs; "
     """echo '{"views": [{"name": "errors", "level": "error"}]}' >xdg/quarterdeck/logs/log-views.json""",
     "qd logs view /var/log/nginx": "cp access.log /var/log/nginx",
@@ -173,6 +201,10 @@ class Reader:
             is_shown = until(lambda: "q quit" in (screen := self.action("dump-screen")) and re.search(pattern, screen), 60)
             assert is_shown, f"{command}: no `{pattern}` in:\n{self.action('dump-screen')}"
             self.action("write-chars", "q")
+        for pattern, key in lookup(DIALOGS, command) or []:
+            is_shown = until(lambda pattern=pattern: re.search(pattern, self.action("dump-screen").rpartition(command)[2]), 60)
+            assert is_shown, f"{command}: no `{pattern}` in:\n{self.action('dump-screen')}"
+            self.action("write-chars", key)
         status = until(lambda: self.statuses()[count:], 90)
         time.sleep(0.2)
         assert status == ["0"] and not self.errors(), f"{command}: {status} {self.errors()}\n{self.action('dump-screen')}"
@@ -222,6 +254,8 @@ def check_guide(guide: str) -> None:
     commands = [line for block in blocks(text, "sh") for line in block.splitlines()]
     if guide in VM_GUIDES and not os.access("/dev/kvm", os.W_OK):
         vmlib.skip(f"the guide {guide} needs /dev/kvm")
+    if guide in ("manage", "service"):
+        shell(f"set -e; {SERVICES}")
     reader = Reader()
     if guide == "vm":
         # The built-in guest stands in for the reader's kernel, except in `qd vm linux`.

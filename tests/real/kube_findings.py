@@ -386,6 +386,9 @@ def check_workload_tab(cluster: Cluster) -> None:
         session.keys("R")
         shows("the tab of a read-only pane refuses a restart", "this pane is read-only")
     with Session() as session:
+        session.type(f"qd map deployment/db -n shop --kubeconfig {cluster.admin}")
+        shows("qd map opens the tab of a workload", r"map ▸ admin ▸ shop ▸ db")
+    with Session() as session:
         session.type(f"qd kube -n shop --kubeconfig {cluster.admin}")
         shows("the outage is announced", "✗ 1 incident")
         session.keys("C-Space", "i")

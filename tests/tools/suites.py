@@ -235,7 +235,8 @@ SUITES = [
         Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
     ]),
     *covering(fronts("*"), [
-        Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, is_slow=True),
+        Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep", "nginx"),
+              needs_root=True, is_slow=True),
     ], files=("assets/guide/*",), installs=("ssh", "journalctl")),
     *covering(fronts("*"), [
         Suite("json-fields", f"{REAL}/json_fields.py", programs=(*CLUSTER, *DAEMONS, "etcdctl", "git", "redis-server"), needs_root=True,
