@@ -31,6 +31,9 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The size of a read of input that is not converted.
 const COPY_BYTES: usize = 256 << 10;
 
+/// The line around a block of Markdown, which JSON copied from a ticket has.
+const FENCE: &[u8] = b"```";
+
 /// The kind of an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layout {
@@ -43,6 +46,16 @@ enum Layout {
 
 fn without_mark(head: &[u8]) -> &[u8] {
     head.strip_prefix(BYTE_ORDER_MARK).unwrap_or(head)
+}
+
+/// Removes the comments and the fence that may precede a document.
+fn without_comments(mut head: &[u8]) -> &[u8] {
+    while [FENCE, b"//", b"#"].iter().any(|start| head.starts_with(start))
+        && let Some(end) = memchr::memchr(b'\n', head)
+    {
+        head = head[end..].trim_ascii_start();
+    }
+    head
 }
 
 /// Returns whether a document on one line is an envelope or a store's record, and not an ordinary entry.
@@ -93,7 +106,7 @@ fn continues_as_text(parser: &mut Parser<'_>) -> bool {
         match parser.next() {
             Event::Document(_) if is_element => documents += 1,
             // A shell's prompt or curl's statistics may follow an array of several records.
-            Event::Text(_) => return documents == 1,
+            Event::Text(text) => return documents == 1 && !text.starts_with(FENCE),
             _ => return false,
         }
     }
@@ -102,6 +115,10 @@ fn continues_as_text(parser: &mut Parser<'_>) -> bool {
 /// Returns the layout of input that starts with `head`. Unless that is final, returns `None` if it is too short.
 fn layout(head: &[u8], is_final: bool) -> Option<Layout> {
     let head = without_mark(head).trim_ascii_start();
+    let body = without_comments(head);
+    if body.len() < head.len() && matches!(body, [b'[' | b'{', ..]) {
+        return json_layout(body, is_final);
+    }
     match head.first() {
         None => is_final.then_some(Layout::Lines),
         Some(b'[' | b'{' | 0x1e) => json_layout(head, is_final),
@@ -215,6 +232,7 @@ fn convert_json<'a>(mut parser: Parser<'a>, mut writer: DocumentWriter, report: 
         match event {
             Event::Document(document) => writer.write(document, out),
             Event::Batch => writer.write_batch(&mut parser.open, out),
+            Event::Text(text) if text.starts_with(FENCE) => {}
             Event::Text(text) => out.extend(text.into_iter().chain([b'\n'])),
             Event::Damage(partial, position, error) => {
                 partial.into_iter().for_each(|partial| writer.write(partial, out));

@@ -123,9 +123,9 @@ fn no_break_spaces_separate_fields() {
 }
 
 #[test]
-fn json_that_is_not_one_record_a_line_is_reported() {
+fn json_that_is_not_one_record_a_line_is_unwrapped() {
     for text in ["[\n  {\n    \"level\": \"warn\"\n  }\n]\n", "[{\"level\":\"warn\"}]"] {
-        assert!(Log::new(text).problems().contains("jq -c"), "{text}");
+        assert_eq!(Log::new(text).levels(), ["warn"], "{text}");
     }
     assert_eq!(
         Log::new("[\n  {\"level\":\"warn\"},\n  {\"level\":\"info\"}\n]\n")

@@ -5,6 +5,7 @@
 mod common;
 mod crashes;
 mod durations;
+mod exports;
 mod follow;
 mod inline_formats;
 mod input;

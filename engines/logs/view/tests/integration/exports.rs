@@ -1,0 +1,84 @@
+//! Exports of log stores, the order of their entries, and entries that span many blocks.
+
+use qd_logs_view::{Options, Selection, View};
+
+use crate::common::{Log, rows};
+
+fn entry(second: usize, text: &str) -> String {
+    let time = jiff::Timestamp::from_second(1_798_884_000 + second as i64).unwrap();
+    format!("{time} ERROR {text} {second}\n\tat a.B.c(B.java:{second})\n")
+}
+
+fn tail(view: &View, count: usize) -> Vec<String> {
+    let (mut selection, mut lines) = (Selection::default(), Vec::new());
+    selection.tail = Some(count);
+    view.select(selection, &mut |entry| {
+        lines.extend(entry.rows.rows().map(|row| row.text().into_owned()));
+        Ok(())
+    })
+    .unwrap();
+    lines
+}
+
+#[test]
+fn named_format_reads_an_export_as_it_is() {
+    let text = "[\n  {\n    \"level\": \"warn\"\n  }\n]\n";
+    assert_eq!(Log::new(text).lines("level:warn"), [r#"{"level":"warn"}"#]);
+    assert_eq!(Log::new(text).with("format", "plain").lines("").len(), 5);
+}
+
+#[test]
+fn message_column_has_the_level_and_fields_of_its_line() {
+    let log = Log::new(
+        "@timestamp,@message,@logStream\n\
+         2027-01-02 10:00:00.000,\"{\"\"level\"\":\"\"error\"\",\"\"order\"\":7}\",a\n\
+         2027-01-02 10:00:01.000,level=info order=8,b\n",
+    )
+    .with("timezone", "+09:00");
+    assert_eq!(log.levels(), ["error", "info"]);
+    assert_eq!(log.times()[0], "2027-01-02T10:00:00Z");
+    assert_eq!(log.lines("order:7").len(), 1);
+}
+
+#[test]
+fn newest_first_file_is_merged_and_tailed_in_order() {
+    let export = Log::new(String::from_iter((0..3000).rev().map(|n| entry(2 * n, "api"))).trim_end());
+    let server = Log::new(String::from_iter((0..3000).map(|n| entry(2 * n + 1, "db"))));
+    assert_eq!(tail(&export.query(""), 1).join("\n") + "\n", entry(5998, "api"));
+    let view = export.query("");
+    view.add_path(&server.path).unwrap();
+    let merged = String::from_iter(rows(&view).iter().map(|row| format!("{}\n", row.text())));
+    assert!(merged == String::from_iter((0..6000).map(|n| entry(n, ["api", "db"][n % 2]))));
+}
+
+#[test]
+fn lone_pipe_keeps_its_order_with_a_notice() {
+    let text = String::from_iter((0..5).rev().map(|n| entry(n, "api")));
+    let view = View::for_queries(Options::default()).unwrap();
+    view.add_reader("-", Box::new(std::io::Cursor::new(text))).unwrap();
+    assert_eq!(tail(&view, 1).join("\n") + "\n", entry(0, "api"));
+    assert!(view.snapshot().problems().concat().contains("newest first"));
+}
+
+#[test]
+fn merging_times_with_and_without_a_zone_is_reported() {
+    let (local, zoned) = (Log::new("2027-01-02 10:00:00 INFO a\n"), Log::new(entry(0, "b")));
+    let problems = |log: &Log| {
+        let view = log.query("");
+        view.add_path(&zoned.path).unwrap();
+        view.snapshot().problems().concat()
+    };
+    assert!(problems(&local).contains("have no time zone"));
+    assert_eq!(problems(&local.with("timezone", "UTC")), "");
+}
+
+#[test]
+fn trace_of_many_blocks_is_one_entry_with_its_cause() {
+    let frames = "\tat com.shop.Cart.total(Cart.java:12)\n".repeat(9000);
+    let cause = "Caused by: java.io.IOException: disk full\n";
+    let log = Log::new([&entry(0, "first"), &frames, cause, &entry(1, "second")].concat());
+    assert_eq!(log.levels(), ["error", "error"]);
+    assert_eq!(log.lines("first disk").len(), 9003);
+    assert_eq!(log.sql("select count(*) from log where body like '%disk full'"), ["1"]);
+    assert_eq!(tail(&log.query("disk"), 1).len(), 9003);
+}
