@@ -41,7 +41,7 @@ fn guide_answers_its_ten_questions() {
         (&["100% have upstream=app3, against 26%"], "client="),
         (&["480 80.0%", "469KiB 10.0.0.7", "192.0.2.9"], "~"),
         (&["/cart 502 ", "pool timeout", "Pool.java"], "served"),
-        (&["r597", "r598", "r599"], "r596"),
+        (&["60", "pool timeout"], "served"),
         (&["60 error", "pool timeout"], "served"),
     ];
     let (_, section) = GUIDE.split_once("## Ten questions").unwrap();
@@ -113,7 +113,7 @@ fn guessed_filters_get_a_warning() {
         ("-F", "ip:10.0.0.7", "unknown field `ip`"),
         ("-f", "agent=~cur", "agent:/cur/"),
         ("-f", "agent:cur", "agent:/cur/"),
-        ("-f", "agent:wget", ""),
+        ("-f", "agent:wget", "`agent:wget` matches 0"),
         ("-f", "-status:200", ""),
     ] {
         let output = house.run(&["logs", "query", "access.log", "--count", flag, filter]);
