@@ -14,6 +14,7 @@ from pathlib import Path
 
 from pipelinelib import Bench, expect, fetch, file_sink, file_source, free_ports, read_events, stop, write_lines
 from session import QD, until
+from storelib import check_source
 
 COUNT = 5000
 # Row 77 has a text where the others have a number.
@@ -187,6 +188,11 @@ def opensearch(bench):
     bench.pipeline("twice", file_source("twice.log"), sink)
     assert until(lambda: "1 events are duplicates" in Path("twice.err").read_text())
     expect("a repeated create is not a dead letter", lambda: (count(), dead_letters("twice")), (COUNT + 2, []))
+    counted = subprocess.run([QD, "logs", "query", f"opensearch://127.0.0.1:{port}/logs", "--count"], capture_output=True, text=True)
+    # The parsed rows have lost their timestamps.
+    expect("the source reads what the sink wrote, and reports documents without a time",
+           lambda: (counted.stdout.split(), counted.returncode, "documents without `timestamp`" in counted.stderr), (["count", "2"], 3, True))
+    check_source(bench, url)
 
 
 def s3(bench):

@@ -192,7 +192,7 @@ SUITES = [
         Suite("postgres", f"{REAL}/logs_services.py postgres", programs=("pg_ctlcluster", "openssl")),
         Suite("docker", None, f"{REAL}/logs_services.py docker", ("dockerd", "docker", "busybox"), needs_root=True),
         Suite("clickhouse", None, f"{REAL}/logs_services.py clickhouse", ("clickhouse-server",)),
-        Suite("opensearch", None, f"{REAL}/logs_services.py opensearch", ("opensearch",)),
+        Suite("opensearch", None, f"{REAL}/logs_services.py opensearch", ("opensearch", "openssl", "tmux")),
         Suite("s3", None, f"{REAL}/logs_services.py s3", ("weed", "curl")),
     ]),
     *covering(fronts("vm"), [
