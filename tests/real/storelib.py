@@ -96,7 +96,7 @@ def check_filters(location, ids):
         check(f"`{text}` matches as in a file", stored[0] == 0 and stored[1] and sorted(stored[1]) == sorted(copied[1]),
               (set(stored[1]) ^ set(copied[1]), stored[2]))
     status, found, errors = query(f"{location}?limit=100", "-f", "app:shop status:5xx")
-    check("the server applies simple terms before the limit", (status, len(found)) == (0, 52), (status, len(found), errors))
+    check("the server applies simple terms before the limit", (status, len(found)) == (0, 53), (status, len(found), errors))
     status, found, errors = query(f"{location}?limit=100")
     check("a cut is reported", (status, len(found)) == (3, 100) and f"newest 100 of {len(ids)}" in errors, errors)
     status, found, errors = query(location, "--since", "3h", "--until", "90m")

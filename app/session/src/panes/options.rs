@@ -29,7 +29,7 @@ fn is_match(pattern: &str, name: &str) -> bool {
         })
 }
 
-/// Redacts the passwords in a KV pane's options. The pane refuses them, but its spec is still saved and listed.
+/// Redacts the passwords in a KV or log pane's options. The pane refuses them, but its spec is still saved and listed.
 pub(super) fn redact_passwords(spec: &mut PaneSpec) {
     for (name, value) in spec.args.iter_mut().filter(|_| spec.kind == "kv") {
         match name.as_str() {
@@ -37,6 +37,41 @@ pub(super) fn redact_passwords(spec: &mut PaneSpec) {
             "redis" => redact_address(value),
             _ => {}
         }
+    }
+    if spec.kind == "logs" {
+        for (_, paths) in spec.args.iter_mut().filter(|(name, _)| name.starts_with("path")) {
+            *paths = Vec::from_iter(paths.split('\n').map(redact_store)).join("\n");
+        }
+    }
+}
+
+/// Replaces the secrets in a location of Elasticsearch or OpenSearch, whose other options must stay.
+fn redact_store(location: &str) -> String {
+    let is_store = |(scheme, _): &(&str, &str)| ["elasticsearch", "opensearch"].contains(&&*scheme.to_lowercase());
+    let Some((scheme, rest)) = location.split_once("://").filter(is_store) else {
+        return location.to_owned();
+    };
+    let has_colon = |text: &str| text.contains(':') || text.to_lowercase().contains("%3a");
+    let (address, options) = rest.split_once('?').unwrap_or((rest, ""));
+    let has_password = match address.rsplit_once('@') {
+        Some((login, _)) => has_colon(login),
+        // A question mark in the password precedes the host.
+        None => !address.contains('/') && options.contains('@'),
+    };
+    let is_secret = |option: &str| {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let name = name.to_lowercase();
+        let is_reference = name.ends_with("-file") || name.ends_with("-env");
+        let names_secret = ["api", "auth", "pass", "pwd", "secret", "token"]
+            .iter()
+            .any(|word| name.contains(word));
+        names_secret && !is_reference || name == "user" && has_colon(value)
+    };
+    if has_password || options.split('&').any(is_secret) {
+        // The pane refuses this for the same reason.
+        format!("{scheme}://{REDACTED}:{REDACTED}@{REDACTED}")
+    } else {
+        location.to_owned()
     }
 }
 
@@ -87,5 +122,26 @@ impl Panes {
         let names = std::collections::BTreeSet::from_iter(known.iter().map(|name| name.trim_end_matches('#')));
         let expected = Vec::from_iter(names).join(", ");
         Err(format!("unknown option `{name}` of a {kind} pane: expected {expected}").into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_store_locations_with_a_secret_are_redacted() {
+        for rest in ["ops:pw@host/logs", "ops:p?w@host/logs", "host/logs?limit=5&password=pw"] {
+            assert_eq!(
+                redact_store(&format!("opensearch://{rest}")),
+                "opensearch://***:***@***"
+            );
+        }
+        for location in [
+            "opensearch://ops@host:9200/logs?password-file=/pw&time-field=@timestamp",
+            "ssh://ops@host:22/var/log/a@b",
+        ] {
+            assert_eq!(redact_store(location), location);
+        }
     }
 }
