@@ -74,6 +74,12 @@ impl Hit {
         if let Some(other) = replaced.filter(|_| time_field != TIME_KEY) {
             members.insert(format!("store.{TIME_KEY}"), other);
         }
+        // The original repeats the row's time, so it should not push other fields off the screen.
+        if time_field != TIME_KEY
+            && let Some((name, original)) = members.shift_remove_entry(time_field)
+        {
+            members.insert(name, original);
+        }
         Ok(members)
     }
 
