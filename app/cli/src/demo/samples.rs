@@ -63,7 +63,7 @@ const fn tab(
 const TABS: [SampleTab; 13] = [
     tab("traffic", "the requests of all services", "traffic", &["source=logs"]),
     tab("cluster", "the store and its carts", "kv", &["pd=@STORE@"]),
-    tab("vm", "the guest that prints invoices", "guests", &[]),
+    tab("vm", "the guest that prints invoices", "guests", &["below=@DIR@"]),
     tab("search", "a word in the shop's files", "search", &["query=currency"]),
     tab("logs", "the shop's logs and their patterns", "logs", &["service=shop"]),
     tab("why", "follow a request to its cause", "why", &["target=http://@ENTRY@/products"]),
