@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
+    ops::RangeInclusive,
     sync::Arc,
     time::Duration,
 };
@@ -25,6 +26,9 @@ const MAX_ENDED_INCIDENTS: usize = 32;
 const MAX_SUPERSEDED: usize = 256;
 const MAX_FINDINGS_PER_INCIDENT: usize = 64;
 const MAX_CHANGES_PER_INCIDENT: usize = 16;
+/// A service that has worked for this long after its harm was repaired. A quicker failure may be due to that repair.
+const MIN_HEALTHY_TIME: Duration = Duration::from_secs(30);
+const MAX_PAST_HARMS: usize = 256;
 /// Without vowels and digits, an ID spells no word and matches no search for a pid or status.
 const ID_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz";
 const ID_LENGTH: usize = 6;
@@ -166,6 +170,8 @@ pub struct IncidentTracker {
     /// Oldest first.
     incidents: Vec<TrackedIncident>,
     incident_count: u64,
+    /// The start and the end of each service's last harm. It outlasts the incident, as the changes of that time do.
+    past_harms: BTreeMap<Entity, RangeInclusive<Timestamp>>,
 }
 
 impl IncidentTracker {
@@ -209,6 +215,15 @@ impl IncidentTracker {
         let id = ConditionId::from(condition);
         let owners = self.open.values().filter(|finding| finding.conditions.contains(&id));
         owners.map(|finding| finding.recovery_time).max().unwrap_or_default()
+    }
+
+    /// Returns the time of a service's previous harm, if the service worked between that and `since`.
+    ///
+    /// The changes of that time have repaired it, and so did not cause what began at `since`.
+    #[must_use]
+    pub fn repaired_harm(&self, service: &Entity, since: Timestamp) -> Option<&RangeInclusive<Timestamp>> {
+        let harm = self.past_harms.get(service)?;
+        (since.since(*harm.end()) >= MIN_HEALTHY_TIME).then_some(harm)
     }
 
     /// Returns a fact for each open or recently ended incident, oldest first.
@@ -333,11 +348,25 @@ impl IncidentTracker {
         if let Some(mut finding) = self.open.remove(&cause) {
             finding.ended = Some(finding.last_observed);
             self.leave_incident(&cause, &finding, finding.last_observed);
+            self.remember_harm(&finding);
             self.ended.push(EndedFinding {
                 cause,
                 finding,
                 noticed: now,
             });
+        }
+    }
+
+    fn remember_harm(&mut self, finding: &TrackedFinding) {
+        for service in &finding.services {
+            // Several findings may have described one harm.
+            let known = self.past_harms.get(service).filter(|harm| *harm.end() >= finding.since);
+            let start = known.map_or(finding.since, |harm| finding.since.min(*harm.start()));
+            self.past_harms.insert(service.clone(), start..=finding.last_observed);
+        }
+        while self.past_harms.len() > MAX_PAST_HARMS {
+            let oldest = self.past_harms.values().map(|harm| *harm.end()).min();
+            self.past_harms.retain(|_, harm| Some(*harm.end()) != oldest);
         }
     }
 

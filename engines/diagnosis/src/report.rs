@@ -55,6 +55,13 @@ impl Step {
         }
     }
 
+    /// Returns whether it only states that a service fails, as a measured share of failed requests does.
+    #[must_use]
+    pub fn is_bare_symptom(&self) -> bool {
+        let condition = &self.condition;
+        condition.role == Role::Symptom && condition.evidence.is_empty() && condition.causes.is_empty()
+    }
+
     /// Returns whether it is the root cause, or evidence of this case links it to its cause.
     #[must_use]
     pub fn is_on_path(&self) -> bool {

@@ -198,10 +198,11 @@ impl Ledger {
     /// Returns the outage at `end`. A `running` one lasts until the failures are back at their usual level.
     pub(crate) fn outage(&self, end: Second, running: Option<Outage>) -> Option<Outage> {
         if let Some(outage) = running {
-            let mut recent = self.tally(end - THIRD..end);
-            if recent.requests < MIN_RECOVERY_REQUESTS {
-                recent = self.tally(end - FAILURE_SECONDS..end);
-            }
+            // The shortest time with enough requests.
+            let recent = (THIRD..FAILURE_SECONDS)
+                .map(|seconds| self.tally(end - seconds..end))
+                .find(|tally| tally.requests >= MIN_RECOVERY_REQUESTS)
+                .unwrap_or_else(|| self.tally(end - FAILURE_SECONDS..end));
             return (recent.faults > outage.recovered_share * recent.requests).then_some(outage);
         }
         self.is_failure_sustained(end).then(|| {
@@ -338,7 +339,7 @@ mod tests {
             outage = ledger.outage(*end, outage);
             outage.is_some()
         }));
-        assert_eq!(seconds, Vec::from_iter(50..146));
+        assert_eq!(seconds, Vec::from_iter(50..136));
     }
 
     #[test]

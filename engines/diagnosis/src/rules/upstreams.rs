@@ -26,6 +26,7 @@ pub(super) fn apply(graph: &mut Graph<'_>) {
         }
         let step = graph.steps[effect].clone();
         link_rejections(graph, effect);
+        link_own_errors(graph, effect);
         let causes = |callees: Vec<(usize, Entity)>| {
             let of_callee = |(window, callee)| graph.conditions(window, &callee, |it| explains(it, &step));
             Vec::from_iter(callees.into_iter().flat_map(of_callee))
@@ -57,6 +58,18 @@ pub(super) fn apply(graph: &mut Graph<'_>) {
             };
             graph.link(effect, cause, Basis::Inferred, Some(note));
         }
+    }
+}
+
+/// Makes a service's measured failures an effect of the errors that it logs, once those have a cause.
+fn link_own_errors(graph: &mut Graph<'_>, effect: StepId) {
+    let step = &graph.steps[effect];
+    if !step.is_bare_symptom() {
+        return;
+    }
+    let is_explained = |own: &Step| is_symptom(own) && !own.condition.causes.is_empty();
+    for cause in graph.conditions(step.window, &step.entity, is_explained) {
+        graph.link(effect, cause, Basis::SameService, None);
     }
 }
 

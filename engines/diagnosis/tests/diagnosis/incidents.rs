@@ -146,3 +146,14 @@ fn an_incident_keeps_its_changes_and_its_unchanged_fact_until_it_expires() {
     update(&mut tracker, 1000, []);
     assert_eq!(tracker.facts().count(), 0);
 }
+
+#[test]
+fn measured_failures_join_the_explained_errors_of_their_service() {
+    let window = window([errors("requests", None), errors("log", Some("port")), fault("port")]);
+    let report = diagnose(&[window]);
+    let [diagnosis] = &report.diagnoses[..] else {
+        panic!("{report:?}")
+    };
+    let keys = Vec::from_iter(diagnosis.steps().map(|step| step.condition.key.as_str()));
+    assert_eq!(keys, ["port", "log", "requests"]);
+}

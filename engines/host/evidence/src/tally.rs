@@ -28,6 +28,10 @@ const MINER_BYTES_PER_BYTE: usize = 4;
 const MIN_COUNT: f64 = 2.0;
 /// A longer pause ends a series.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// A dense series ends sooner: after a pause of this time that is also [`DENSE_PAUSE_FACTOR`] times its mean interval.
+const MAX_DENSE_PAUSE: Duration = Duration::from_secs(60);
+const DENSE_PAUSE_FACTOR: f64 = 20.0;
+const MIN_DENSE_COUNT: f64 = 10.0;
 /// Entries of this age show what is usual.
 const BASELINE_AGE: Duration = Duration::from_secs(3600);
 /// A rate up to this multiple of the usual one is no rise.
@@ -104,9 +108,42 @@ impl Counts {
     }
 }
 
+/// The occurrences of a pattern since its last pause.
+#[derive(Default)]
+struct Streak {
+    first: Timestamp,
+    last: Timestamp,
+    count: f64,
+}
+
+impl Streak {
+    fn starting_at(time: Timestamp) -> Self {
+        Self {
+            first: time,
+            last: time,
+            count: 0.0,
+        }
+    }
+
+    /// Adds an occurrence. Returns whether it follows a pause, and so begins a new series.
+    fn add(&mut self, time: Timestamp, weight: f64) -> bool {
+        let pause = time.since(self.last);
+        let mean_interval = self.last.since(self.first).as_secs_f64() / self.count.max(1.0);
+        let is_unusual = self.count >= MIN_DENSE_COUNT && pause.as_secs_f64() > DENSE_PAUSE_FACTOR * mean_interval;
+        let is_new = pause > MAX_PAUSE || pause > MAX_DENSE_PAUSE && is_unusual;
+        if is_new {
+            *self = Self::starting_at(time);
+        }
+        self.last = time;
+        self.count += weight;
+        is_new
+    }
+}
+
 #[derive(Default)]
 struct Series {
     pattern: ErrorPattern,
+    streak: Streak,
     counts: Counts,
     /// When it was compared with the past.
     compared: Option<Timestamp>,
@@ -191,7 +228,7 @@ impl Tally {
         let series = self.series.entry(key).or_default();
         series.counts.add(event);
         let pattern = &mut series.pattern;
-        if event.time.since(pattern.last) > MAX_PAUSE {
+        if series.streak.add(event.time, event.weight) {
             pattern.since = event.time;
         }
         (pattern.last, pattern.level) = (event.time, event.level);
@@ -279,20 +316,25 @@ impl Tally {
             };
             let last_old = run.iter().rfind(|event| event.time < old_before);
             old_seconds += last_old.map_or(0.0, |event| event.time.since(first.time).as_secs_f64().max(1.0));
-            let mut seen = HashMap::new();
+            let mut seen = HashMap::<Key, Streak>::new();
             for (time, error) in run.iter().filter_map(|it| Some((it.time, it.error.as_ref()?))) {
                 let key = self.key(error);
                 times.entry(key.clone()).or_default().push(time);
                 if time < old_before {
                     old.entry(key.clone()).or_insert((time, 0.0)).1 += 1.0;
                 }
-                let previous = seen.insert(key.clone(), time).unwrap_or(first.time);
+                let streak = seen
+                    .entry(key.clone())
+                    .or_insert_with(|| Streak::starting_at(first.time));
                 let start = starts.entry(key).or_insert(time);
-                if time.since(previous) > MAX_PAUSE {
+                if streak.add(time, 1.0) {
                     *start = time;
                 }
             }
-            starts.retain(|key, _| seen.get(key).is_some_and(|time| last.time.since(*time) <= MAX_PAUSE));
+            starts.retain(|key, _| {
+                seen.get(key)
+                    .is_some_and(|streak| last.time.since(streak.last) <= MAX_PAUSE)
+            });
         }
         for (key, series) in &mut self.series {
             series.compared = Some(now);
@@ -404,6 +446,21 @@ mod tests {
         assert_eq!(usual.usual_since, Some(NOW.before(Duration::from_secs(200_600))));
         assert_eq!((usual.count, usual.share), (30, 0.5));
         assert_eq!(after(&[events(200_000..200_601, 100)]).usual_since, None);
+    }
+
+    #[test]
+    fn a_dense_series_ends_at_a_pause_that_a_sparse_one_survives() {
+        // The errors stop 140 seconds ago, and return 80 seconds later.
+        for (period, expected_age) in [(1, 60), (20, 400)] {
+            let mut all = events(140..401, period);
+            all.extend(events(0..61, period));
+            let mut tally = Tally::default();
+            all.iter().for_each(|event| tally.add(event));
+            let expected = NOW.before(Duration::from_secs(expected_age));
+            assert_eq!(tally.patterns()[0].since, expected);
+            tally.compare_with(&[all], NOW);
+            assert_eq!(tally.patterns()[0].since, expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Completes an observation's condition for publication: its labels, culprit, advice and related changes.
 
+use std::{borrow::Cow, ops::RangeInclusive, time::Duration};
+
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Condition, Detail, ProcessName};
 use qd_host_model::{Change, ChangeKind, Culprit, Sample, related_changes, with_fields};
@@ -10,6 +12,28 @@ use crate::{advice, observation::Observation, outage::table::REPLACED_PROGRAM, t
 pub(crate) const SUBJECT_LABEL: &str = "subject";
 pub(crate) const CGROUP_LABEL: &str = "cgroup";
 pub(crate) const UNIT_LABEL: &str = "unit";
+
+/// Logs round their times down, so the change that began a harm may be dated this much after it.
+const ONSET_TOLERANCE: Duration = Duration::from_secs(1);
+
+/// Removes the changes that were made during a harm that is over, and the earlier changes that those have replaced.
+///
+/// The service has worked with them, and reverting one would bring that harm back.
+pub(crate) fn without_repairs<'a>(
+    changes: &'a [Change],
+    harm: Option<&RangeInclusive<Timestamp>>,
+) -> Cow<'a, [Change]> {
+    let Some(harm) = harm else {
+        return Cow::Borrowed(changes);
+    };
+    let period = harm.start().after(ONSET_TOLERANCE)..=*harm.end();
+    let repairs = Vec::from_iter(changes.iter().filter(|change| period.contains(&change.time)));
+    let is_settled = |change: &Change| {
+        let replaces = |repair: &&Change| repair.subject == change.subject && repair.time >= change.time;
+        repairs.iter().any(replaces)
+    };
+    changes.iter().filter(|change| !is_settled(change)).cloned().collect()
+}
 
 pub(crate) fn complete(
     observation: &Observation,

@@ -1,10 +1,11 @@
-//! States the configured listeners of services that are down, and the configured upstreams of those that run.
+//! States the configured listeners of services that are down or hidden, and the configured upstreams of those that run.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Call, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Listener, ListenerState};
-use qd_host_model::{Process, evidence::Inventory, is_runtime, with_fields};
+use qd_host_model::{Process, SocketState, evidence::Inventory, is_runtime, with_fields};
+use qd_services::bound_endpoint;
 
 use crate::{
     observation::{Context, process_name},
@@ -43,6 +44,29 @@ pub(crate) fn upstreams(context: &Context<'_>) -> Vec<Arc<Fact>> {
         }
     }
     facts
+}
+
+/// States the owner of each port that is hidden from this user: the only service of its user that is set up for it.
+pub(crate) fn hidden_listeners(context: &Context<'_>) -> Vec<Arc<Fact>> {
+    let (sample, configured) = (context.sample, &context.evidence.inventory.configured);
+    let listening = sample
+        .sockets
+        .iter()
+        .take_while(|socket| socket.state == SocketState::Listen);
+    let hidden = listening.filter(|socket| socket.owner.is_none() && socket.local.is_some() && socket.uid.is_some());
+    let facts = hidden.filter_map(|socket| {
+        let endpoint = bound_endpoint(socket);
+        let is_same = |(own, _): &(Endpoint, String)| own.accepts(&endpoint) || endpoint.accepts(own);
+        let set_up = configured
+            .iter()
+            .filter(|service| service.listeners.iter().any(is_same));
+        let running = set_up.filter_map(|service| sample.process(service.process.as_ref()?.id));
+        let of_user = running.filter(|process| process.info.uid == socket.uid);
+        let mut owners = BTreeSet::from_iter(of_user.map(|process| context.service_entity(process)));
+        let owner = owners.pop_first().filter(|_| owners.is_empty())?;
+        Some(timeless(&owner, Detail::Listens(with_fields!(Listener { endpoint }))))
+    });
+    facts.collect()
 }
 
 /// Returns whether a program fails as a client of the address in its settings, and so is not its server.

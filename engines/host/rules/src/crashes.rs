@@ -275,6 +275,16 @@ impl FailureSeries {
             .map_or(0.0, |failure| self.last_time() - failure.time)
     }
 
+    /// Returns whether its container was listed and is gone, as it is after Compose has recreated it.
+    fn is_removed(&self, context: &Context<'_>) -> bool {
+        let is_listed = || {
+            context
+                .containers()
+                .any(|container| self.container.as_ref() == Some(&container.id))
+        };
+        self.is_restarted && !context.evidence.is_loading_containers && !is_listed()
+    }
+
     fn is_expired(&self, now: f64) -> bool {
         let limit = if self.is_loop {
             (2.5 * self.period()).max(5.0)
@@ -318,7 +328,8 @@ impl CrashLoops {
             }
             series.is_loop |= series.has_loop_pattern(series.is_older(context));
         }
-        self.series.retain(|series| !series.is_expired(context.now));
+        self.series
+            .retain(|series| !series.is_expired(context.now) && !series.is_removed(context));
         // A loop whose parent has ended is over.
         let is_supervised =
             |series: &&FailureSeries| series.parent.is_none_or(|pid| sample.process_by_pid(pid).is_some());

@@ -166,6 +166,7 @@ impl Detector {
         }
 
         let mut configured = configured::upstreams(&context);
+        configured.extend(configured::hidden_listeners(&context));
         self.reported = self.reported.updated(&context, &self.incidents);
         self.tracker
             .update(interval, self.first_time, found, &evidence.changes, &self.incidents);

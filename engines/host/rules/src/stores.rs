@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use qd_core::Severity::Error;
+use qd_catalog::Catalog;
+use qd_core::{Severity::Error, TimeContext};
 use qd_diagnosis::{Basis, Condition, Detail, Endpoint, Link, Quote, Role, Text, list, text};
 use qd_host_model::{
     Process, ProcessId, Sample, SocketState,
@@ -22,6 +23,7 @@ use crate::{
         LONG_QUOTE, quote,
         table::{NO_LISTENER, UNRESPONSIVE_SERVER},
     },
+    reported::STORE_RULES,
     table::{DEFAULTS, Rule},
 };
 
@@ -204,8 +206,34 @@ fn connected_members(sample: &Sample) -> BTreeSet<(ProcessId, ProcessId)> {
 
 type Member<'a> = (&'a LoggedStoreFault, &'a Arc<Process>);
 
+/// Links errors without an address to the fault that a pane has found in a store, if both are about the same setting.
+fn link_reported_limits(context: &Context<'_>, found: &mut [Observation]) {
+    let stated = context.reported.facts().filter_map(|fact| match &fact.detail {
+        Detail::Condition(condition) => Some(condition),
+        _ => None,
+    });
+    let current = context.evidence.conditions.iter().map(|(_, condition)| condition);
+    let is_store_fault = |fault: &&Arc<Condition>| fault.rule.starts_with(STORE_RULES) && fault.severity >= Error;
+    let clock = TimeContext::utc(context.sample.time);
+    for fault in current.chain(stated).filter(is_store_fault) {
+        let texts = [&fault.summary].into_iter().chain(&fault.reason);
+        let headline = Vec::from_iter(texts.map(|text| text.render("", &clock))).join(" ");
+        let link = Link::new(&fault.rule, &fault.key, Basis::Inferred);
+        for symptom in found.iter_mut().filter(|own| own.condition.role == Role::Symptom) {
+            let error = symptom.error.as_ref().filter(|error| error.address.is_none());
+            let setting = error.and_then(|error| Catalog::current().classify(None, None, &error.text).setting);
+            let mut names = setting.into_iter().flat_map(|names| names.split(' '));
+            let is_named = names.any(|name| headline.split(' ').any(|word| word == name));
+            if is_named && !symptom.condition.causes.contains(&link) {
+                symptom.condition.causes.push(link.clone());
+            }
+        }
+    }
+}
+
 /// Runs after the rules for outages, whose symptoms it explains.
 pub(crate) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
+    link_reported_limits(context, found);
     let pairs = std::cell::LazyCell::new(|| connected_members(context.sample));
     let mut groups = BTreeMap::<_, Vec<Member<'_>>>::new();
     for logged in &context.evidence.stores {

@@ -100,7 +100,7 @@ impl Entry {
             || new.entity.as_ref().is_some_and(|it| it.name != old.fact.entity.name)
     }
 
-    fn publish(&mut self, sample: &Sample, causes: Vec<Link>, changes: &[Change]) {
+    fn publish(&mut self, sample: &Sample, causes: Vec<Link>, changes: &[Change], incidents: &IncidentTracker) {
         let (now, until) = (sample.uptime.as_secs_f64(), self.absent_since.map(|(_, time)| time));
         let changes_key = (changes.len(), changes.first().map(|change| change.time));
         if let Some(old) = self.published.as_mut().filter(|old| old.fact.until != until) {
@@ -123,7 +123,10 @@ impl Entry {
         let subject = old
             .filter(|_| self.is_cause)
             .map_or(&observation.subject, |old| &old.subject);
-        let mut condition = conditions::complete(observation, subject, since, sample, changes);
+        let entity = observation.entity.as_ref();
+        let repaired_harm = entity.and_then(|entity| incidents.repaired_harm(entity, since));
+        let changes = conditions::without_repairs(changes, repaired_harm);
+        let mut condition = conditions::complete(observation, subject, since, sample, &changes);
         condition.causes = causes;
         condition.began_earlier = self.began_earlier && !observation.is_start_exact;
         let reported_start = old.and_then(|old| old.condition.reported_start);
@@ -205,7 +208,7 @@ impl Tracker {
                     .observation
                     .note(format!("{count} further cases of this rule are not tracked."));
             }
-            entry.publish(interval.current, causes, changes);
+            entry.publish(interval.current, causes, changes, incidents);
         }
     }
 

@@ -17,6 +17,10 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
     let nearby = scene.graph.nodes.iter().find_map(finding_of);
     let name = &centre.name;
     let is_recovering = scene.members.get(&centre.id).is_some_and(|member| member.is_recovering);
+    let has_finding = |node: &&Node| finding_of(node).is_some();
+    let mut affected = scene.graph.nodes.iter().filter(has_finding);
+    let are_all_recovering =
+        affected.all(|node| scene.members.get(&node.id).is_some_and(|member| member.is_recovering));
     let headline = match (own, nearby) {
         _ if input.is_stale => Headline::new(Health::Affected, "Sampling has stalled, so this map is out of date"),
         (Some(finding), _) if is_recovering => {
@@ -25,6 +29,9 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
         (Some(finding), _) => Headline::new(Health::Failing, &finding.summary),
         (None, Some(finding)) if centre.health.is_problem() => {
             Headline::new(Health::Failing, format!("Near {name}: {}", finding.summary))
+        }
+        (None, Some(finding)) if are_all_recovering => {
+            Headline::new(Health::Affected, format!("No longer seen: {}", finding.summary))
         }
         (None, None) if centre.health.is_problem() => {
             let text = match centre.error_share {

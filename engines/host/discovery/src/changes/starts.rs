@@ -150,6 +150,10 @@ fn describe(key: &ServiceKey, kind: ChangeKind, process: &Process, sample: &Samp
     };
     match key {
         ServiceKey::Unit(unit) => Change::new(time, kind, unit, format!("{verb} (pid {pid})")),
+        // The runtime's helper has not yet replaced itself with the container's program.
+        ServiceKey::Container(id) if name.starts_with("runc:[") => {
+            Change::new(time, kind, format!("container {id}"), verb)
+        }
         ServiceKey::Container(id) => Change::new(time, kind, name, format!("{verb} as container {id}")),
         ServiceKey::Server(_, _, address) => Change::new(time, kind, name, format!("{verb} on {address} (pid {pid})")),
         ServiceKey::Session(unit) => {

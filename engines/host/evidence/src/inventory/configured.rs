@@ -1,9 +1,13 @@
 //! Collects where a service that is down should listen, and whom a server is configured to call. Only addresses are kept.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use qd_diagnosis::Endpoint;
-use qd_host_model::{Process, evidence::ConfiguredAddresses};
+use qd_host_model::{Process, Sample, SocketState, evidence::ConfiguredAddresses};
 use qd_services::settings::{Launch, network_namespace};
 
 use crate::worker::Input;
@@ -19,6 +23,23 @@ enum ServiceKey {
     /// The name and command of a program that failed.
     Failed(String, Option<Vec<String>>),
     Server(qd_host_model::ProcessId),
+    /// A unit with its main process, whose sockets and files are hidden from this user.
+    HiddenServer(String, qd_host_model::ProcessId),
+}
+
+/// Returns the main process of each unit whose user listens on a port with a hidden owner.
+fn hidden_servers(sample: &Sample) -> impl Iterator<Item = (ServiceKey, Option<&Arc<Process>>)> {
+    let listening = sample
+        .sockets
+        .iter()
+        .take_while(|socket| socket.state == SocketState::Listen);
+    let hidden = listening.filter(|socket| socket.owner.is_none() && socket.local.is_some());
+    let users = BTreeSet::from_iter(hidden.filter_map(|socket| socket.uid));
+    sample.processes.iter().filter_map(move |process| {
+        let unit = process.info.unit.as_ref().filter(|unit| unit.ends_with(".service"))?;
+        let may_listen = process.ppid == 1 && users.contains(&process.info.uid?);
+        may_listen.then(|| (ServiceKey::HiddenServer(unit.clone(), process.id), Some(process)))
+    })
 }
 
 /// The examined services, each with the uptime of its examination.
@@ -44,6 +65,9 @@ impl ConfiguredServices {
         let mut wanted = Vec::from_iter(down.map(|unit| (ServiceKey::Unit(unit.name.clone()), None)));
         let servers = input.errors().next().map(|_| servers).into_iter().flatten();
         wanted.extend(servers.map(|process| (ServiceKey::Server(process.id), Some(process))));
+        if input.errors().next().is_some() {
+            wanted.extend(hidden_servers(sample));
+        }
         let stopped = input.details.units.iter().filter(|(_, unit)| unit.is_stopped);
         wanted.extend(stopped.map(|(name, _)| (ServiceKey::Unit(name.clone()), None)));
         for process in sample.exits.iter().filter_map(|exit| exit.process.as_ref()) {
@@ -69,6 +93,9 @@ impl ConfiguredServices {
             if let ServiceKey::Unit(unit) = &key {
                 found = Launch::from_unit(sample, unit).addresses(sample);
                 found.unit = Some(unit.clone());
+            } else if let ServiceKey::HiddenServer(unit, _) = &key {
+                found = Launch::from_unit(sample, unit).addresses(sample);
+                found.process = process.cloned();
             } else if let Some(process) = process {
                 let is_usable =
                     |it: &&Arc<Process>| it.state != 'Z' && it.info.container_id() == process.info.container_id();

@@ -114,7 +114,10 @@ pub(crate) fn join(context: &Context<'_>, found: &mut Vec<Observation>) {
     for (effect, errors) in unnamed {
         linker.link_unnamed(effect, &errors);
     }
-    all.for_each(|state| linker.link_within(state));
+    for index in all {
+        linker.link_host_port(index);
+        linker.link_within(index);
+    }
 }
 
 fn has_failed_call(errors: &[&ErrorMessage]) -> bool {
@@ -348,6 +351,31 @@ impl<'a> Linker<'a, '_> {
                     &server.entity()
                 )
             });
+        }
+    }
+
+    /// Links a closed port of the host to the containers in the host's network that are down and should serve it.
+    fn link_host_port(&mut self, closed: usize) {
+        let observation = &self.found[closed];
+        let Some(Endpoint::Tcp(address, None)) = observation.condition.endpoint else {
+            return;
+        };
+        if !observation.is(&NO_LISTENER) || !observation.condition.causes.is_empty() {
+            return;
+        }
+        for server in self.context.containers() {
+            let Some(source) = targets::host_port_source(server, address.port()) else {
+                continue;
+            };
+            if let Some(cause) = self.outage(server, closed) {
+                link(self.found, closed, cause, Basis::Inferred);
+                self.found[closed].note(text!(
+                    "Inference: {} should listen on {}, according to {}.",
+                    &server.entity(),
+                    address,
+                    source
+                ));
+            }
         }
     }
 

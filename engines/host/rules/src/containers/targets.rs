@@ -79,6 +79,17 @@ pub(super) fn published(container: &Container, address: SocketAddr) -> Option<u1
         .map(|(_, inner)| *inner)
 }
 
+/// Returns the setting by which a container in the host's network serves a port. Such a container publishes none.
+pub(super) fn host_port_source(container: &Container, port: u16) -> Option<&'static str> {
+    if container.networks != ["host"] {
+        return None;
+    }
+    match container.variables.get("PORT") {
+        Some(value) => (*value == Container::fingerprint(&port.to_string())).then_some("its variable PORT"),
+        None => container.exposed_ports.contains(&port).then_some("its exposed ports"),
+    }
+}
+
 /// Returns whether an address could be that of a container on one of the client's networks. The first is the gateway's.
 pub(super) fn is_in_subnet(client: &Container, ip: IpAddr) -> bool {
     client.addresses.iter().any(|(own, prefix)| match (own, ip) {

@@ -210,7 +210,7 @@ impl Search<'_> {
         failure: CallFailure,
     ) {
         let call = Detail::Calls(with_fields!(Call {
-            client: self.client.process_name(),
+            client: self.client.process_name_at(self.context, self.time),
             endpoint,
             server: server.map(|server| process_name(server)),
             failure: Some(failure),

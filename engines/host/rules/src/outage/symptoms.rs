@@ -114,7 +114,24 @@ impl<'a> Client<'a> {
         (log.container.as_ref().and_then(|id| context.container_entity(id)))
             .or_else(|| Some(context.service_entity(self.process?)))
             .or_else(|| Some(Entity::new(EntityKind::Unit, log.unit.as_ref()?)))
+            .or_else(|| self.hidden_writer(context, log))
             .unwrap_or_else(|| Entity::new(EntityKind::Program, quote(self.name, SHORT_QUOTE)))
+    }
+
+    /// Returns the only running service with the name of a log whose writer is hidden from this user.
+    ///
+    /// The service's requests, calls and failures are then facts about one entity, as they are for root.
+    fn hidden_writer(&self, context: &Context<'_>, log: &Log) -> Option<Entity> {
+        let has_writer = !log.pids.is_empty() || log.unit.is_some() || log.container.is_some();
+        if has_writer || self.process.is_some() {
+            return None;
+        }
+        let processes = context.sample.processes.iter();
+        let namesakes = processes.filter(|process| process.info.name == self.name);
+        let mut services = BTreeSet::from_iter(namesakes.map(|process| context.service_entity(process)));
+        services.retain(|service| service.kind != EntityKind::Container);
+        let only = services.pop_first().filter(|_| services.is_empty());
+        only.filter(|service| service.short_name() == self.name)
     }
 
     /// Returns the key of its symptom. That of a unit outlasts its workers, and is the name of its journal.
@@ -124,6 +141,17 @@ impl<'a> Client<'a> {
             Some((process, _)) => process_key(process),
             None => self.name.to_owned(),
         }
+    }
+
+    /// Returns its name for an error at `time`. A process that started later has not had that error.
+    pub(super) fn process_name_at(&self, context: &Context<'_>, time: Timestamp) -> ProcessName {
+        // Many logs round their times down to a second.
+        let is_rounded = time.0 % 1_000_000_000 == 0;
+        let latest = time.after(Duration::from_secs(is_rounded.into()));
+        let author = self
+            .process
+            .filter(|process| context.sample.start_time(process.id) <= latest);
+        ProcessName::new(quote(self.name, SHORT_QUOTE), author.map(|process| process.id.pid))
     }
 
     pub(super) fn process_name(&self) -> ProcessName {
@@ -154,8 +182,11 @@ fn is_rejected_configuration(pattern: &ErrorPattern) -> bool {
 }
 
 fn is_current(context: &Context<'_>, pattern: &ErrorPattern) -> bool {
-    let period = pattern.last.since(pattern.since).min(ERROR_WINDOW) / pattern.seconds.max(1);
-    context.sample.time.since(pattern.last) <= (3 * period).max(Duration::from_secs(10))
+    let age = context.sample.time.since(pattern.last);
+    // `seconds` covers only the window. As a series leaves that, its last seconds must not look like a slow one.
+    let counted = pattern.last.since(pattern.since).min(ERROR_WINDOW.saturating_sub(age));
+    let period = counted / pattern.seconds.max(1);
+    age <= (3 * period).max(Duration::from_secs(10))
 }
 
 /// Returns whether a refused call is a client's first try of `localhost`, whose other address has a listener.
@@ -313,7 +344,7 @@ impl Failure<'_> {
         let is_usual = |it: &Failure<'_>| it.class() == self.class() && it.pattern.usual_since.is_some();
         let (log, pattern) = (self.log, self.pattern);
         Detail::Logged(with_fields!(LoggedErrors {
-            reporter: client.process_name(),
+            reporter: client.process_name_at(context, pattern.last),
             source: match log.origin {
                 LogOrigin::Calls => ErrorSource::Calls,
                 LogOrigin::Attached => ErrorSource::Log,
@@ -484,6 +515,7 @@ impl Symptom<'_> {
         if is_own_log {
             observation.unit = observation.unit.take().or(log.unit.clone());
             observation.container.clone_from(&log.container);
+            observation.entity = self.client.hidden_writer(context, log);
         }
         observation.started = Some(context.now - context.sample.time.since(pattern.since).as_secs_f64());
         observation.is_start_exact = observation.started.is_some_and(|time| time < context.first_time - 1.0);

@@ -294,3 +294,22 @@ fn a_proxys_successes_excuse_only_the_containers_behind_it() {
         );
     }
 }
+
+#[test]
+fn a_container_in_the_hosts_network_explains_only_its_own_port() {
+    for (port, count) in [("8100", 1), ("8200", 2)] {
+        let mut machine = project();
+        end(&mut machine, API, RunState::Exited, 1);
+        let api = container(&mut machine, API);
+        (api.networks, api.has_restart_policy) = (vec!["host".to_owned()], true);
+        api.variables.insert("PORT".to_owned(), Container::fingerprint(port));
+        machine.spawn(300, "web", 500.0);
+        Arc::make_mut(&mut machine.evidence.waits)
+            .processes
+            .entry(300)
+            .or_default();
+        crate::outages::log(&mut machine, 300, ErrorClass::Refused, "127.0.0.1:8100");
+        machine.wait(6);
+        assert_eq!(machine.active().len(), count, "{:#?}", machine.active());
+    }
+}

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use qd_core::Severity;
-use qd_diagnosis::{Condition, Detail, Entity, EntityKind, Incident, Requests, Role, text};
+use qd_diagnosis::{Condition, Detail, Endpoint, Entity, EntityKind, Incident, Requests, Role, text};
 use qd_host_model::{
-    FindingEvent,
-    evidence::{ErrorClass, ErrorPattern},
+    Change, ChangeKind, FindingEvent,
+    evidence::{ConfiguredAddresses, ErrorClass, ErrorPattern},
     with_fields,
 };
 
@@ -116,4 +116,73 @@ fn harm_that_comes_and_goes_is_one_incident_that_ends_early_only_once() {
         machine.wait(30);
         assert_eq!((machine.active().len(), ends(&machine)), (0, 2));
     }
+}
+
+#[test]
+fn errors_that_leave_the_window_do_not_return() {
+    let mut machine = machine();
+    machine.run(3, |machine, _| _ = current_errors(machine, ErrorClass::Other, ""));
+    let last = machine.sample.time;
+    machine.run(59, |machine, second| {
+        let pattern = current_errors(machine, ErrorClass::Other, "");
+        (pattern.since, pattern.last, pattern.seconds) = (at(-100.0), last, 59 - second);
+    });
+    assert_eq!((machine.events.len(), ends(&machine)), (2, 1));
+}
+
+#[test]
+fn a_fault_after_a_repair_is_new_and_does_not_cite_the_repair() {
+    let mut machine = machine();
+    let edit = |second| Change::new(at(second), ChangeKind::File, "/etc/web/a.conf", "modified");
+    machine.evidence.changes = Arc::new([edit(-31.0)]);
+    machine.run(20, |machine, _| _ = current_errors(machine, ErrorClass::Other, ""));
+    assert!(machine.active()[0].evidence.concat().contains("/etc/web/a.conf"));
+    machine.evidence.changes = Arc::new([edit(19.0), edit(-31.0)]);
+    machine.evidence.logs.clear();
+    machine.wait(80);
+    machine.run(3, |machine, _| {
+        current_errors(machine, ErrorClass::Other, "").since = at(100.0)
+    });
+    let finding = machine.expect("log-errors", Some(WEB));
+    assert_eq!((finding.since, incidents(&machine).len()), (at(100.0), 2));
+    assert!(!finding.evidence.concat().contains("Related change"), "{finding:?}");
+}
+
+#[test]
+fn errors_from_before_a_restart_do_not_name_the_new_process() {
+    let mut machine = machine();
+    machine.spawn(300, "cart", 1.0);
+    log(&mut machine, 300, ErrorClass::Other, "").patterns[0].last = at(-4.0);
+    machine.wait(1);
+    let evidence = machine.active()[0].evidence.concat();
+    assert!(!evidence.contains("[300]"), "{evidence}");
+}
+
+#[test]
+fn a_chain_whose_sockets_and_log_writers_are_hidden_is_one_incident() {
+    let mut machine = machine();
+    let endpoint = Endpoint::Tcp("127.0.0.1:8000".parse().unwrap(), None);
+    listen(&mut machine, SHOP, "127.0.0.1:8000");
+    let socket = &mut Arc::make_mut(&mut machine.sample.sockets)[0];
+    (socket.owner, socket.uid) = (None, Some(900));
+    machine.info(SHOP).uid = Some(900);
+    let web = with_fields!(ConfiguredAddresses {
+        process: Some(Arc::new(machine.process(WEB).clone())),
+        upstreams: vec![endpoint.clone()],
+    });
+    let shop = with_fields!(ConfiguredAddresses {
+        process: Some(Arc::new(machine.process(SHOP).clone())),
+        listeners: vec![(endpoint, "/etc/shop.ini".to_owned())],
+    });
+    Arc::make_mut(&mut machine.evidence.inventory).configured = vec![Arc::new(web), Arc::new(shop)];
+    log(&mut machine, SHOP, ErrorClass::Refused, "127.0.0.1:6380");
+    let access = log(&mut machine, WEB, ErrorClass::Status(500), "");
+    access.pids.clear();
+    (access.label, access.program) = ("/var/log/web/access.log".to_owned(), "access.log".to_owned());
+    machine.wait(2);
+    assert_eq!(
+        machine.expect("no-listener", None).summary,
+        "Nothing listens on 127.0.0.1:6380; shop has errors; web answers 500"
+    );
+    assert_eq!(incidents(&machine).len(), 1);
 }

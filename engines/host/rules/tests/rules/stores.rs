@@ -89,3 +89,22 @@ fn two_clusters_with_the_same_fault_have_a_finding_each() {
     subjects.sort();
     assert_eq!(subjects, ["etcd[901]", "etcd[902]"]);
 }
+
+#[test]
+fn a_full_store_explains_only_the_errors_about_its_limit() {
+    for (error, count) in [
+        ("OOM command not allowed when used memory > 'maxmemory'.", 1),
+        ("ERR max number of clients reached", 2),
+    ] {
+        let mut machine = machine();
+        log(&mut machine, SHOP, ErrorClass::Other, "").patterns[0].example.text = error.to_owned();
+        let full = with_fields!(Condition {
+            rule: "store-full".to_owned(),
+            severity: Severity::Error,
+            summary: text!("redis has reached maxmemory (OOM)"),
+        });
+        machine.evidence.conditions = vec![(Entity::new(EntityKind::Program, "redis"), Arc::new(full))];
+        machine.wait(1);
+        assert_eq!(machine.active().len(), count, "{error}");
+    }
+}
