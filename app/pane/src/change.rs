@@ -19,6 +19,8 @@ pub struct Change {
     pub description: String,
     /// The exact command, if there is one.
     pub command: Option<String>,
+    /// A sentence that a later reader needs, such as that a restart undoes it.
+    pub caveat: Option<String>,
 }
 
 impl Change {
@@ -29,6 +31,7 @@ impl Change {
             verb: verb.into(),
             description: description.into(),
             command: None,
+            caveat: None,
         }
     }
 }
@@ -59,6 +62,9 @@ impl ChangeLog {
             .field("status", i64::from(result.is_err()));
         if let Some(command) = &change.command {
             record = record.field("command", command.as_str());
+        }
+        if let Some(caveat) = change.caveat.as_ref().filter(|_| result.is_ok()) {
+            record = record.field("caveat", caveat.as_str());
         }
         self.0.publish([record.body(body).finish()]);
     }

@@ -104,19 +104,47 @@ impl CauseTally {
         }
     }
 
+    /// Returns whether a condition has been the cause.
+    pub(crate) fn contains(&self, condition: &ConditionId) -> bool {
+        self.effects.contains_key(condition)
+    }
+
+    /// Adds the causes of an outage that has turned out to be the same.
+    pub(crate) fn absorb(&mut self, other: Self) {
+        for (key, candidate) in other.candidates {
+            let held = candidate.held;
+            let known = self.candidates.entry(key);
+            known.and_modify(|own| own.held += held).or_insert(candidate);
+        }
+        for (cause, effects) in other.effects {
+            self.effects.entry(cause).or_default().extend(effects);
+        }
+    }
+
     /// Returns how long a condition, or one that it explains, was the cause.
-    fn explained_time(&self, cause: &ConditionId) -> Duration {
-        let is_explained =
-            |id: &ConditionId| id == cause || self.effects.get(cause).is_some_and(|all| all.contains(id));
-        let explained = self.candidates.iter().filter(|(key, _)| is_explained(&key.cause));
+    fn explained_time(&self, cause: &Step) -> Duration {
+        let id = condition_id(cause);
+        let chain = || self.effects.get(&id).into_iter().flatten().chain([&id]);
+        // A share of failed requests says less than any other finding about the same service.
+        let is_restated = |other: &Step| {
+            other.is_bare_symptom() && !cause.is_bare_symptom() && chain().any(|(_, entity)| *entity == other.entity)
+        };
+        let explained = self
+            .candidates
+            .iter()
+            .filter(|(key, candidate)| chain().any(|own| *own == key.cause) || is_restated(&candidate.diagnosis.cause));
         explained.map(|(_, candidate)| candidate.held).sum()
     }
 
     /// Returns the cause that explains most of the outage, in the words that have its reason and were true for longest.
     pub(crate) fn best(&self) -> &Diagnosis {
-        let best = self.candidates.iter().max_by_key(|(key, candidate)| {
-            let has_reason = candidate.diagnosis.cause.condition.reason.is_some();
-            (self.explained_time(&key.cause), has_reason, candidate.held)
+        let best = self.candidates.iter().max_by_key(|(_, candidate)| {
+            let cause = &candidate.diagnosis.cause;
+            (
+                self.explained_time(cause),
+                cause.condition.reason.is_some(),
+                candidate.held,
+            )
         });
         best.map_or(&self.first, |(_, candidate)| &candidate.diagnosis)
     }

@@ -93,6 +93,10 @@ impl RequestHistory {
         last_failure().map_or(last_held, |time| time.min(last_held))
     }
 
+    pub(crate) fn last_failure(&self, service: &Entity) -> Option<Timestamp> {
+        self.last_failures.get(service).copied()
+    }
+
     pub(crate) fn counts(&self, service: &Entity) -> impl Iterator<Item = &Count> {
         self.counts.get(service).into_iter().flatten()
     }

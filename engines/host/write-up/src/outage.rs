@@ -24,6 +24,10 @@ const END_PRECISION: Duration = Duration::from_secs(30);
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// A running outage has probably ended if no request has failed for this long.
 const QUIET_TIME: Duration = Duration::from_secs(15);
+/// Errors and failed requests stay a finding for up to this long after the last of them.
+const MAX_LINGER: Duration = Duration::from_secs(20);
+/// A new engine, such as that of the root view, needs this long to find a running outage again.
+const WARM_UP_TIME: Duration = Duration::from_secs(15);
 const MAX_VICTIMS: usize = 32;
 const MAX_CHANGES: usize = 32;
 
@@ -72,8 +76,8 @@ pub(crate) struct Outage {
     pub(crate) victims: BTreeMap<Entity, Victim>,
     /// The changes that its diagnoses have cited.
     pub(crate) changes: Vec<Change>,
-    /// The ID that the replay's tracker gave its incident.
-    incident: String,
+    /// The IDs that the replay's tracker gave its incidents. A cause and its victims may be found before their link.
+    incidents: BTreeSet<String>,
     causes: CauseTally,
     /// The areas that were hidden when it was last seen. A check that sees less ends nothing.
     hidden: BTreeSet<String>,
@@ -103,6 +107,12 @@ fn reporter(step: &Step) -> Option<&ProcessName> {
 /// Returns whether a fact's time is stated. An object that is missing from a cluster has none.
 pub(crate) fn is_known(time: Timestamp) -> bool {
     time > Timestamp::default()
+}
+
+/// Returns whether a window is from a host's engine that began after `last_seen`, and may not have found that yet.
+pub(crate) fn is_warming_up(origin: Origin, window: &Window, last_seen: Timestamp) -> bool {
+    let is_new_engine = origin == Origin::Host && window.start >= last_seen;
+    is_new_engine && window.end.since(window.start) < WARM_UP_TIME
 }
 
 fn hidden_areas(window: &Window) -> impl Iterator<Item = &String> {
@@ -149,7 +159,7 @@ impl Outage {
             relapses: 0,
             victims: BTreeMap::new(),
             changes: Vec::new(),
-            incident,
+            incidents: BTreeSet::from([incident]),
             causes: CauseTally::new(diagnosis),
             previous_end: None,
             hidden: BTreeSet::new(),
@@ -186,7 +196,53 @@ impl Outage {
         let deadline = self.last_seen.after(RELAPSE_TIME);
         // Across a pause in the checks, only its start shows that the harm is the same.
         let is_unbroken = || now <= deadline || harm(diagnosis).iter().any(|step| step.since <= deadline);
-        self.incident == incident && previous <= deadline && is_unbroken()
+        let is_linked = || {
+            let mut path = diagnosis.steps().filter(|step| step.is_on_path());
+            let has_link = self.shares_victim(diagnosis) || path.any(|step| self.causes.contains(&condition_id(step)));
+            has_link && self.absent_at.is_none()
+        };
+        previous <= deadline && (self.incidents.contains(incident) || is_linked()) && is_unbroken()
+    }
+
+    pub(crate) fn add_incident(&mut self, incident: String) {
+        self.incidents.insert(incident);
+    }
+
+    /// Takes over a later outage that a diagnosis has linked to this one.
+    pub(crate) fn absorb(&mut self, other: Self) {
+        if other.since < self.since && Some(other.since) > self.previous_end {
+            (self.since, self.began_earlier) = (other.since, other.began_earlier);
+        }
+        self.previous_end = self
+            .previous_end
+            .max(other.previous_end.filter(|end| *end < self.since));
+        self.last_seen = self.last_seen.max(other.last_seen);
+        self.last_harm = self.last_harm.max(other.last_harm);
+        self.last_fault = self.last_fault.max(other.last_fault);
+        // It has paused only while neither was seen.
+        self.absent_at = self.absent_at.and(other.absent_at);
+        self.recorded_id = self.recorded_id.take().or(other.recorded_id);
+        self.incidents.extend(other.incidents);
+        self.causes.absorb(other.causes);
+        for (entity, victim) in other.victims {
+            self.victims.entry(entity).or_insert(victim);
+        }
+        for change in other.changes {
+            if !self.changes.contains(&change) {
+                self.changes.push(change);
+            }
+        }
+    }
+
+    /// Returns when a step last did harm. A service that counts no requests has recovered with the victims that do.
+    fn last_harm_of(&self, step: &Step, requests: &RequestHistory, now: Timestamp) -> Timestamp {
+        let time = requests.last_harm(step, now);
+        let failures = self.victims.keys().filter_map(|victim| requests.last_failure(victim));
+        let is_last_failure = |last: &Timestamp| (time.before(MAX_LINGER)..time).contains(last);
+        match failures.max().filter(is_last_failure) {
+            Some(last) if step.condition.role == Role::Symptom => last,
+            _ => time,
+        }
     }
 
     /// Returns whether a step has a victim's errors under the name of its program, as it does once that has exited.
@@ -218,7 +274,7 @@ impl Outage {
             if self.is_alias(step) {
                 continue;
             }
-            self.last_harm = self.last_harm.max(requests.last_harm(step, now));
+            self.last_harm = self.last_harm.max(self.last_harm_of(step, requests, now));
             let is_own_start = is_known(step.since) && Some(step.since) > self.previous_end;
             if is_own_start && step.since < self.since {
                 (self.since, self.began_earlier) = (step.since, step.condition.began_earlier);
@@ -250,7 +306,7 @@ impl Outage {
 
     /// Counts a window's requests, and notices if the outage is absent from it.
     pub(crate) fn finish_window(&mut self, window: &Window, requests: &RequestHistory) {
-        let is_absent = self.last_seen != window.end;
+        let is_absent = self.last_seen != window.end && !is_warming_up(self.origin, window, self.last_seen);
         if is_absent && self.absent_at.is_none() && hidden_areas(window).all(|area| self.hidden.contains(area)) {
             self.absent_at = Some(window.end);
         }
@@ -288,6 +344,14 @@ impl Outage {
     /// Returns the diagnosis that explains it best.
     pub(crate) fn diagnosis(&self) -> &Diagnosis {
         self.causes.best()
+    }
+
+    /// Returns the name of the service that users saw fail, or else that of its cause.
+    pub(crate) fn name(&self) -> String {
+        match self.victims_from_outside().first() {
+            Some((_, victim)) => victim.name.clone(),
+            None => service_name(&self.diagnosis().cause, self.origin),
+        }
     }
 
     /// Returns the victims, those that users see first.

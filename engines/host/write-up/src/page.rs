@@ -1,16 +1,16 @@
 //! The sections of the write-up, and their sentences.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use qd_core::{Record, Timestamp};
-use qd_diagnosis::{Entity, Role, Step};
+use qd_diagnosis::{Detail, Entity, Role, Step};
 
 use crate::{
     Sources,
     outage::{Outage, Status, Victim, service_name},
     replay::{Origin, Replay},
     text::{Formatter, duration},
-    timeline::{Entry, Kind, MAX_OTHER_OUTAGES, Timeline},
+    timeline::{Entry, Kind, MAX_OTHER_OUTAGES, REPAIR_TOLERANCE, Timeline},
 };
 
 const MAX_TITLE_NAMES: usize = 3;
@@ -19,8 +19,8 @@ const MAX_EVIDENCE: usize = 10;
 const MAX_ALTERNATIVES: usize = 3;
 /// Logs round their times down, so a change may be dated this much after the failures that follow it.
 const TIME_TOLERANCE: Duration = Duration::from_secs(2);
-/// A restart is recorded when its command ends, which may be after the last failure.
-const REPAIR_TOLERANCE: Duration = Duration::from_secs(15);
+/// Outages that begin this close together may have one cause, although no call between them is known.
+const ONSET_TOLERANCE: Duration = Duration::from_secs(10);
 /// A first check this long after the start has missed a part of the outage.
 const MAX_DETECTION_TIME: Duration = Duration::from_secs(60);
 
@@ -56,7 +56,7 @@ impl Page<'_> {
         timeline.add_others(others);
         let mut parts = vec![
             format!("# Incident: {}", self.title(lead)),
-            self.summary(lead, &timeline),
+            self.summary(lead, others, &timeline),
             "## Timeline".to_owned(),
             timeline.render(),
         ];
@@ -121,13 +121,19 @@ impl Page<'_> {
         format!("{} {verb} for {length}", join_names(names))
     }
 
-    fn summary(&self, outage: &Outage, timeline: &Timeline<'_>) -> String {
+    fn summary(&self, outage: &Outage, others: &[&Outage], timeline: &Timeline<'_>) -> String {
+        let repair = self.repair(outage, timeline);
         let items = [
             ("Impact", Some(self.impact(outage))),
             ("Duration", Some(self.period(outage))),
             ("Cause", Some(self.cause(outage))),
+            ("At the same time", self.simultaneous_fault(outage, others)),
             ("Changed before", change_before(outage, timeline)),
             ("Status", Some(self.outcome(outage, timeline))),
+            (
+                "Still to do",
+                repair.and_then(|repair| Some(format!("make the repair last: {}", repair.caveat.as_ref()?))),
+            ),
             ("Where", Some(self.location(outage))),
         ];
         let line = |(label, text): (&str, Option<String>)| Some(format!("- **{label}:** {}.", text?));
@@ -206,6 +212,36 @@ impl Page<'_> {
         }
     }
 
+    /// Returns the cause of another outage that began with this one, if this one's own cause is unknown.
+    fn simultaneous_fault(&self, outage: &Outage, others: &[&Outage]) -> Option<String> {
+        let has_cause = |outage: &Outage| outage.diagnosis().cause.condition.role != Role::Symptom;
+        let onset = outage.since.before(ONSET_TOLERANCE)..=outage.since.after(ONSET_TOLERANCE);
+        let mut simultaneous = others
+            .iter()
+            .filter(|other| other.scope == outage.scope && onset.contains(&other.since));
+        let other = simultaneous
+            .find(|other| has_cause(other))
+            .filter(|_| !has_cause(outage))?;
+        Some(format!("{}. No link to this outage was seen", self.cause(other)))
+    }
+
+    /// Returns the last successful change during the outage.
+    fn repair<'t>(&self, outage: &Outage, timeline: &'t Timeline<'_>) -> Option<&'t Entry> {
+        let end = match self.status(outage) {
+            Status::Ended | Status::Recovering => outage.last_harm.after(REPAIR_TOLERANCE),
+            Status::EndedBy(end) => end,
+            Status::Running | Status::Unobserved => self.sources.now,
+        };
+        let is_during = |entry: &Entry| entry.time > outage.since.after(TIME_TOLERANCE) && entry.time <= end;
+        let last_of = |kind| {
+            timeline
+                .entries
+                .iter()
+                .rfind(|entry| entry.kind == kind && entry.is_success && is_during(entry))
+        };
+        last_of(Kind::Action).or_else(|| last_of(Kind::RelatedChange))
+    }
+
     /// Returns whether the outage is over, with the last repair and the check after it.
     fn outcome(&self, outage: &Outage, timeline: &Timeline<'_>) -> String {
         let time = |time: Timestamp| self.format.time_after(time, outage.since);
@@ -224,20 +260,9 @@ impl Page<'_> {
                 time(outage.last_seen)
             ),
         };
-        let end = match status {
-            Status::Ended | Status::Recovering => outage.last_harm.after(REPAIR_TOLERANCE),
-            Status::EndedBy(end) => end,
-            Status::Running | Status::Unobserved => self.sources.now,
-        };
-        let during = || {
-            timeline
-                .entries
-                .iter()
-                .filter(|entry| entry.time > outage.since.after(TIME_TOLERANCE))
-        };
-        let last_of = |kind| during().rfind(|entry| entry.kind == kind && entry.is_success && entry.time <= end);
-        let repair = last_of(Kind::Action).or_else(|| last_of(Kind::RelatedChange));
-        let check = during().rfind(|entry| entry.kind == Kind::Recovery);
+        let repair = self.repair(outage, timeline);
+        let is_check = |entry: &&Entry| entry.kind == Kind::Recovery && entry.time > outage.since.after(TIME_TOLERANCE);
+        let check = timeline.entries.iter().rfind(is_check);
         let check = check.filter(|check| repair.is_none_or(|repair| check.time >= repair.time));
         let mut sentences = vec![state];
         sentences.extend(repair.map(|entry| format!("The last change was {} at {}", entry.text, time(entry.time))));
@@ -321,7 +346,7 @@ fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
             || outage
                 .diagnosis()
                 .steps()
-                .any(|step| step.is_on_path() && step.name() == name)
+                .any(|step| step.is_on_path() && (step.name() == name || step.entity.name == *name))
     };
     let is_related = |entry: &&Entry| {
         let is_change = matches!(entry.kind, Kind::Action | Kind::RelatedChange);
@@ -336,7 +361,17 @@ fn change_before(outage: &Outage, timeline: &Timeline<'_>) -> Option<String> {
     // The edit of a file says more than the restart that made it active.
     let is_file =
         |entry: &Entry| entry.kind != Kind::Action && entry.subjects.iter().any(|subject| subject.starts_with('/'));
-    let entry = related.max_by_key(|entry| (is_file(entry), entry.time))?;
+    // A change to the service at fault says more than one to a caller that passes its failures on.
+    let is_about = |step: &Step, name: &str| {
+        let is_cited = |detail: &Detail| matches!(detail, Detail::Changed(change) if change.subject.ends_with(name));
+        step.name() == name || step.entity.name == name || step.condition.evidence.iter().any(is_cited)
+    };
+    let depth = |entry: &Entry| {
+        let steps = outage.diagnosis().steps();
+        let own = steps.filter(|step| entry.subjects.iter().any(|name| is_about(step, name)));
+        own.map(|step| step.depth).min().unwrap_or(usize::MAX)
+    };
+    let entry = related.max_by_key(|entry| (Reverse(depth(entry)), is_file(entry), entry.time))?;
     let lead = match outage.since.since(entry.time) {
         lead if lead < TIME_TOLERANCE => "just before the first failure".to_owned(),
         lead => format!("{} earlier", duration(lead)),

@@ -11,7 +11,7 @@ use qd_diagnosis::{Diagnosis, IncidentTracker, Role, Window, diagnose};
 use crate::{
     cause::{ConditionId, condition_id},
     impact::RequestHistory,
-    outage::{Outage, is_known},
+    outage::{Outage, is_known, is_warming_up},
 };
 
 /// The recorded facts of a host are current if they are at most this old.
@@ -78,7 +78,7 @@ impl<'a> Replay<'a> {
         for outage in &mut scope.outages {
             outage.finish_window(window, &scope.requests);
         }
-        scope.follow_findings(&report.diagnoses, window.end, self.clock);
+        scope.follow_findings(origin, &report.diagnoses, window, self.clock);
         scope.last_time = Some(window.end);
     }
 
@@ -111,9 +111,14 @@ impl Scope {
         let finding = self.tracker.finding(&diagnosis.cause.condition);
         let incident = finding.and_then(|finding| finding.incident.clone()).unwrap_or_default();
         let previous_time = self.last_time.unwrap_or(window.end);
-        let mut latest_first = self.outages.iter_mut().rev();
-        let known = latest_first.find(|outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end));
-        if let Some(outage) = known {
+        let is_continued = |outage: &Outage| outage.is_continued_by(&incident, diagnosis, previous_time, window.end);
+        if let Some(index) = self.outages.iter().position(is_continued) {
+            let linked = Vec::from_iter(self.outages.extract_if(index + 1.., |later| is_continued(later)));
+            let outage = &mut self.outages[index];
+            for later in linked {
+                outage.absorb(later);
+            }
+            outage.add_incident(incident);
             outage.observe(diagnosis, window, &self.requests, clock);
             return;
         }
@@ -128,7 +133,8 @@ impl Scope {
     }
 
     /// Begins an episode for each new cause. One that has become the effect of another continues.
-    fn follow_findings(&mut self, diagnoses: &[Diagnosis], now: Timestamp, clock: &TimeContext) {
+    fn follow_findings(&mut self, origin: Origin, diagnoses: &[Diagnosis], window: &Window, clock: &TimeContext) {
+        let now = window.end;
         let problems = || diagnoses.iter().filter(|found| found.severity >= Severity::Warn);
         let steps = problems().flat_map(Diagnosis::steps);
         let held = BTreeMap::from_iter(steps.map(|step| (condition_id(step), step.until.unwrap_or(now))));
@@ -139,13 +145,17 @@ impl Scope {
                     episode.last_held = episode.last_held.max(*time);
                     open.insert(episode.id.clone());
                 }
-                None => episode.has_ended = true,
+                None => episode.has_ended = !is_warming_up(origin, window, episode.last_held),
             }
         }
         for diagnosis in problems() {
             let id = condition_id(&diagnosis.cause);
             let is_left_over = diagnosis.cause.condition.role == Role::Symptom && self.effects.contains_key(&id);
-            if is_left_over || !open.insert(id.clone()) {
+            // A share of failed requests adds nothing to another finding about its service.
+            let is_other_finding = |other: &ConditionId| other.1 == id.1 && other.0 != id.0;
+            let mut known = held.keys().chain(self.effects.keys());
+            let is_restated = diagnosis.cause.is_bare_symptom() && known.any(is_other_finding);
+            if is_left_over || is_restated || !open.insert(id.clone()) {
                 continue;
             }
             // A relapse keeps the finding's start.

@@ -5,6 +5,7 @@ use qd_diagnosis::{
     Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, LoggedErrors, ProcessName, Requests, Role,
     build,
 };
+use qd_host_model::ChangeKind;
 
 use super::*;
 
@@ -62,18 +63,27 @@ fn render(
     records: &[Record],
     facts: impl Fn(u64) -> Vec<Arc<Fact>>,
 ) -> String {
+    let windows = seconds.into_iter().map(|second| window(second, facts(second)));
+    render_windows(windows, now, records, &[])
+}
+
+fn window(second: u64, facts: Vec<Arc<Fact>>) -> Window {
+    build!(Window {
+        scope: "web1".to_owned(),
+        end: at(second),
+        facts,
+    })
+}
+
+fn render_windows(windows: impl Iterator<Item = Window>, now: u64, records: &[Record], changes: &[Change]) -> String {
     let clock = TimeContext::utc(at(now));
     let mut replay = Replay::new(&clock);
-    for second in seconds {
-        let window = build!(Window {
-            scope: "web1".to_owned(),
-            end: at(second),
-            facts: facts(second),
-        });
+    for window in windows {
         replay.add(Origin::Host, &window);
     }
     let sources = Sources {
         now: at(now),
+        changes,
         ..Sources::default()
     };
     let page = Page {
@@ -316,4 +326,103 @@ fn notes_are_redacted_and_stay_text_after_the_host_report() {
         - 08:00:02 Note:\n  ````text\n  one\n  ```\n  # two\\r# three\n  ````\n";
     assert_eq!(page, expected);
     assert_eq!(render(0..5, 5, &[], |_| Vec::new()), "# Host report\n");
+}
+
+/// Returns the errors of `nginx`, which may be known to be an effect of those of `shop`.
+fn proxy_errors(since: u64, is_linked: bool) -> Arc<Fact> {
+    let mut errors = condition("statuses", Role::Symptom, "nginx answers 500");
+    let link = Link::new("errors", "errors", Basis::Inferred);
+    errors.causes.extend(is_linked.then_some(link));
+    fact("nginx", since, Detail::Condition(Arc::new(errors)))
+}
+
+#[test]
+fn failures_that_are_linked_late_are_one_outage_with_the_deepest_cause() {
+    let edit = |second, file, service| {
+        let fields = [("file", file), ("service", service)];
+        record("host", second, "file-changed", file, &fields)
+    };
+    let caveat = [("verb", "configure"), ("caveat", "A restart undoes it.")];
+    let records = [
+        edit(5, "/etc/redis.conf", "redis"),
+        edit(8, "/etc/nginx.conf", "nginx"),
+        record("store", 99, "change", "raise maxmemory", &caveat),
+    ];
+    let page = render(0..200, 200, &records, |second| match second {
+        10..80 => vec![errors(10), proxy_errors(10, false)],
+        80..=100 => vec![errors(10), proxy_errors(10, true), full_store(80)],
+        _ => Vec::new(),
+    });
+    assert_has(
+        &page,
+        &[
+            "# Incident: `nginx` and `shop` failed for 1m30s\n",
+            "**Cause:** `redis is full`.\n",
+            "**Changed before:** `/etc/redis.conf`, 5s earlier.",
+            "**Still to do:** make the repair last: `A restart undoes it.`",
+            "Action: `raise maxmemory`. `A restart undoes it.`\n",
+        ],
+    );
+    assert!(
+        !page.contains("Other incidents") && !page.contains("separate"),
+        "{page}"
+    );
+}
+
+#[test]
+fn an_unexplained_outage_names_the_fault_that_began_with_it() {
+    let page = render(0..100, 100, &[], |second| match second {
+        10..50 => vec![proxy_errors(10, false), full_store(10)],
+        50..60 => vec![proxy_errors(10, false)],
+        _ => Vec::new(),
+    });
+    assert_has(
+        &page,
+        &[
+            "**At the same time:** `redis is full`. No link to this outage was seen.",
+            "- 08:00:10 A separate outage of `redis` begins.\n",
+        ],
+    );
+}
+
+#[test]
+fn a_new_engine_neither_ends_nor_pauses_an_outage() {
+    let windows = (0..200).map(|second| {
+        let is_found = matches!(second, 10..50 | 58..=100);
+        let mut window = window(second, Vec::from_iter(is_found.then(|| errors(10))));
+        window.start = at(if second < 50 { 0 } else { 50 });
+        window
+    });
+    let page = render_windows(windows, 200, &[], &[]);
+    assert_has(&page, &["to 08:01:40.\n", "Error: `shop logs: write refused`\n"]);
+}
+
+#[test]
+fn a_boot_is_one_line_and_a_later_edit_stays() {
+    let change = |second, kind, subject| Change::new(at(second), kind, subject, "changed");
+    let changes = [
+        change(95, ChangeKind::File, "/etc/hosts"),
+        change(12, ChangeKind::Start, "c.service"),
+        change(1, ChangeKind::Start, "b.service"),
+        change(1, ChangeKind::Start, "a.service"),
+        change(1, ChangeKind::File, "/etc/passwd"),
+    ];
+    let windows = (0..200).map(|second| window(second, errors_during(100..=150)(second)));
+    assert_has(
+        &render_windows(windows, 200, &[], &changes),
+        &["UTC:\n\n- 08:00:01 Host: 3 services started, and 1 file changed meanwhile\n- 08:01:35 File: `/etc/hosts"],
+    );
+}
+
+#[test]
+fn the_repair_of_the_previous_outage_is_left_out() {
+    let fields = [("verb", "restart"), ("service", "shop")];
+    let records = [record("session", 49, "change", "restarted shop", &fields)];
+    let page = render(0..300, 300, &records, |second| match second {
+        10..=50 => vec![errors(10)],
+        130..=200 => vec![errors(130)],
+        _ => Vec::new(),
+    });
+    assert_has(&page, &["from 2027-01-15 08:02:10 UTC to 08:03:20.", "Other incidents"]);
+    assert!(!page.contains("restarted shop"), "{page}");
 }

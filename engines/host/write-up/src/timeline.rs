@@ -22,6 +22,11 @@ const AFTERMATH: Duration = Duration::from_secs(5 * 60);
 const END_TOLERANCE: Duration = Duration::from_secs(20);
 /// Two collectors date one change up to this far apart.
 const CHANGE_TOLERANCE: Duration = Duration::from_secs(60);
+/// A restart is recorded when its command ends, which may be after the last failure.
+pub(crate) const REPAIR_TOLERANCE: Duration = Duration::from_secs(15);
+/// A boot has at least this many first starts, and no longer gap between its changes.
+const MIN_BOOT_STARTS: usize = 3;
+const MAX_BOOT_GAP: Duration = Duration::from_secs(15);
 pub(crate) const MAX_OTHER_OUTAGES: usize = 10;
 const MAX_DIFF_LINES: usize = 40;
 
@@ -62,6 +67,8 @@ pub(crate) struct Entry {
     pub(crate) text: String,
     /// The command that made the change, as Markdown.
     command: Option<String>,
+    /// A sentence on the limits of the change, as Markdown.
+    pub(crate) caveat: Option<String>,
     /// A code block that follows.
     block: Option<String>,
     /// The service or file that it is about.
@@ -78,6 +85,7 @@ impl Entry {
             label,
             text,
             command: None,
+            caveat: None,
             block: None,
             subjects: Vec::new(),
             is_success: true,
@@ -92,6 +100,24 @@ fn distance(a: Timestamp, b: Timestamp) -> Duration {
 /// Returns whether a diagnosis cites a change of the host. It may put a noun before the subject.
 fn is_same_change(cited: &qd_diagnosis::Change, change: &Change) -> bool {
     cited.subject.ends_with(&change.subject) && distance(cited.time, change.time) <= Duration::from_secs(1)
+}
+
+/// Separates the changes that were part of a boot before `onset`. Returns each boot's changes, and the others.
+fn split_boots(changes: &[Change], onset: Timestamp) -> (Vec<Vec<&Change>>, Vec<&Change>) {
+    let is_routine = |change: &&Change| matches!(change.kind, ChangeKind::File | ChangeKind::Start);
+    let (mut routine, mut others): (Vec<_>, Vec<_>) = changes.iter().partition(is_routine);
+    routine.sort_by_key(|change| change.time);
+    let mut boots = Vec::new();
+    for burst in routine.chunk_by(|earlier, later| later.time.since(earlier.time) <= MAX_BOOT_GAP) {
+        let starts = burst.iter().filter(|change| change.kind == ChangeKind::Start);
+        let is_over = burst.iter().all(|change| change.time.after(MAX_BOOT_GAP) < onset);
+        if is_over && starts.count() >= MIN_BOOT_STARTS {
+            boots.push(burst.to_vec());
+        } else {
+            others.extend(burst);
+        }
+    }
+    (boots, others)
 }
 
 fn change_label(kind: ChangeKind) -> &'static str {
@@ -123,6 +149,7 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
             if let Some(command) = field(record, "command").filter(|command| !body.contains(command.as_str())) {
                 entry.command = Some(format.code(&command));
             }
+            entry.caveat = field(record, "caveat").map(|caveat| format.code(&caveat));
             // A test of the configuration changes nothing.
             entry.is_success = is_success && field(record, "verb").is_none_or(|verb| verb != "test");
             entry
@@ -211,7 +238,11 @@ impl<'a> Timeline<'a> {
         entries.retain(|entry| period(entry.kind).contains(&entry.time));
         // The machine from which a cluster is watched is rarely one of its nodes.
         let changes = if outage.origin == Origin::Host { changes } else { &[] };
-        for change in changes {
+        let (boots, others) = split_boots(changes, outage.since);
+        for boot in boots {
+            timeline.add_boot(&boot, &period(Kind::Change(ChangeKind::Start)));
+        }
+        for change in others {
             let is_cited = |cited| is_same_change(cited, change);
             // The first start of a service is cited too, but is no change to it.
             let is_related = change.kind != ChangeKind::Start && outage.changes.iter().any(is_cited);
@@ -243,6 +274,7 @@ impl<'a> Timeline<'a> {
         }
         timeline.add_findings(episodes, &period(Kind::Finding), outage, status);
         timeline.add_bounds(outage, status);
+        timeline.omit_previous_outage(outage);
         timeline.apply_limits(outage);
         timeline.sort();
         timeline
@@ -253,6 +285,32 @@ impl<'a> Timeline<'a> {
         let second = |time: Timestamp| time.0.div_euclid(1_000_000_000);
         self.entries
             .sort_by_key(|entry| (second(entry.time), entry.kind, entry.time));
+    }
+
+    /// Adds one entry for the files and services of a boot.
+    fn add_boot(&mut self, changes: &[&Change], period: &RangeInclusive<Timestamp>) {
+        let Some(first) = changes.first().filter(|first| period.contains(&first.time)) else {
+            return;
+        };
+        let starts = changes.iter().filter(|change| change.kind == ChangeKind::Start).count();
+        let text = match changes.len() - starts {
+            0 => format!("{starts} services started"),
+            1 => format!("{starts} services started, and 1 file changed meanwhile"),
+            files => format!("{starts} services started, and {files} files changed meanwhile"),
+        };
+        self.entries
+            .push(Entry::new(first.time, Kind::Change(ChangeKind::Boot), "Host", text));
+    }
+
+    /// Leaves out what led to the previous outage of the same service, and what repaired that.
+    fn omit_previous_outage(&mut self, outage: &Outage) {
+        let Some(end) = outage.previous_end else { return };
+        let last = end.after(REPAIR_TOLERANCE).min(outage.since.before(REPAIR_TOLERANCE));
+        let is_earlier = |entry: &mut Entry| entry.time <= last && entry.kind != Kind::Note;
+        if let count @ 1.. = self.entries.extract_if(.., is_earlier).count() {
+            self.omitted
+                .insert("entries up to the end of the previous outage", count);
+        }
     }
 
     /// Adds a change, unless it is that of a file whose diff is listed.
@@ -310,7 +368,7 @@ impl<'a> Timeline<'a> {
 
     fn add_bounds(&mut self, outage: &Outage, status: Status) {
         let start = if outage.began_earlier {
-            "The outage has already begun"
+            "The outage is first seen, and may have begun earlier"
         } else {
             "The outage begins"
         };
@@ -333,14 +391,15 @@ impl<'a> Timeline<'a> {
         };
         let period = first.time..=last.time;
         for other in others.iter().take(MAX_OTHER_OUTAGES) {
-            let start = (other.since, Kind::Start, "Another outage begins.");
+            let name = self.format.code(&other.name());
+            let start = (other.since, Kind::Start, format!("A separate outage of {name} begins."));
             let end = other
                 .known_end()
-                .map(|time| (time, Kind::End, "That other outage ends."));
+                .map(|time| (time, Kind::End, format!("The separate outage of {name} ends.")));
             let bounds = std::iter::once(start).chain(end);
             for (time, kind, text) in bounds.filter(|(time, ..)| period.contains(&other.since) && period.contains(time))
             {
-                self.entries.push(Entry::new(time, kind, "", text.to_owned()));
+                self.entries.push(Entry::new(time, kind, "", text));
             }
         }
         self.sort();
@@ -391,7 +450,9 @@ impl<'a> Timeline<'a> {
             };
             let command = entry.command.as_ref().map(|command| format!(", with {command}"));
             let (time, text) = (self.format.time(entry.time), &entry.text);
-            let line = format!("- {time} {label}{text}{}{repeats}", command.unwrap_or_default());
+            let caveat = entry.caveat.as_ref().map(|caveat| format!(". {caveat}"));
+            let (command, caveat) = (command.unwrap_or_default(), caveat.unwrap_or_default());
+            let line = format!("- {time} {label}{text}{command}{repeats}{caveat}");
             lines.push(line.trim_end().to_owned());
             let block = entry.block.iter().flat_map(|block| block.lines());
             lines.extend(block.map(|line| format!("  {line}")));

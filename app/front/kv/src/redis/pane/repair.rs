@@ -59,6 +59,7 @@ impl RedisView {
         let service = self.service.as_ref().map_or(address, |service| service.name.clone());
         let mut change = Change::new(service, verb, description);
         change.command = Some(plan.command.clone());
+        change.caveat.clone_from(&plan.lifetime);
         change
     }
 }
