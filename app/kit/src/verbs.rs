@@ -1,4 +1,4 @@
-//! The verbs that every row of a service has: its tab, logs, why, files, edit, test, restart and reload.
+//! The verbs that every row of a service has: its tab, logs, why, files, edit, revert, test, restart and reload.
 //!
 //! A view names the service in [`View::selected_service`]. The verbs that read open a tab. Those that change run
 //! `qd manage` in a floating pane, which shows the exact command and asks.
@@ -13,6 +13,8 @@ use crate::{ActionSpec, Context, PaneEvent, View, mention::mentioned_files, serv
 /// The longest name in a label or a tab's name, in characters.
 const MAX_NAME_CHARS: usize = 22;
 const UNKNOWN_SERVICE: &str = "the service of this file is unknown";
+/// The terminal title of a `qd manage` that has finished, and only waits for a key to close its pane.
+pub const FINISHED_TITLE: &str = "qd manage: finished";
 
 /// An action on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub enum ServiceVerb {
     Files,
     /// Edits its configuration.
     Edit,
+    /// Undoes the last change of its configuration.
+    Revert,
     /// Tests its configuration.
     Test,
     /// Restarts it.
@@ -38,9 +42,10 @@ pub enum ServiceVerb {
 
 /// Each verb with its keys, its word after `;` and its label. `J` and `;` are bound by no view.
 #[rustfmt::skip]
-const VERBS: [(ServiceVerb, &str, &str, &str); 8] = [
+const VERBS: [(ServiceVerb, &str, &str, &str); 9] = [
     (ServiceVerb::OpenTab, "J, ; j", "map", "open its tab, with the map of its calls"),
     (ServiceVerb::Edit, "; e", "edit", "edit its configuration"),
+    (ServiceVerb::Revert, "; u", "revert", "undo the last change of its files\u{2026}"),
     (ServiceVerb::Restart, "; r", "restart", "restart\u{2026}"),
     (ServiceVerb::Reload, "; R", "reload", "reload\u{2026}"),
     (ServiceVerb::Test, "; t", "test", "test its configuration\u{2026}"),
@@ -54,6 +59,7 @@ impl ServiceVerb {
     fn subcommand(self) -> Option<&'static str> {
         match self {
             Self::Edit => Some("edit"),
+            Self::Revert => Some("revert"),
             Self::Test => Some("test"),
             Self::Restart => Some("restart"),
             Self::Reload => Some("reload"),
@@ -68,7 +74,7 @@ impl ServiceVerb {
             Self::Logs => "logs",
             Self::Why => "why",
             Self::Files => "files",
-            Self::Edit | Self::Test | Self::Restart | Self::Reload => "host",
+            Self::Edit | Self::Revert | Self::Test | Self::Restart | Self::Reload => "host",
         }
     }
 }
@@ -287,14 +293,20 @@ impl<V: View> Context<V> {
     pub(crate) fn verb_specs(&self, selected: &SelectedService) -> Vec<ActionSpec<ServiceVerb>> {
         let name = selected.short_name();
         let spec = |(verb, keys, word, label): (ServiceVerb, &'static str, &'static str, &'static str)| {
-            let edits_own_file = verb == ServiceVerb::Edit && selected.own_file.is_some();
-            let label = if edits_own_file { "edit the file" } else { label };
+            let file_label = match verb {
+                ServiceVerb::Edit => Some("edit the file"),
+                ServiceVerb::Revert => Some("revert the file\u{2026}"),
+                _ => None,
+            };
+            let file_label = file_label.filter(|_| selected.own_file.is_some());
+            let label = file_label.unwrap_or(label);
             let unsupported = match (&selected.service, verb) {
-                (None, _) if !edits_own_file => Some(UNKNOWN_SERVICE),
+                (None, _) if file_label.is_none() => Some(UNKNOWN_SERVICE),
                 (Some(ServiceRef::Workload(_)), ServiceVerb::Logs) => Some("its tab has the logs of its pods"),
-                (Some(ServiceRef::Workload(_)), ServiceVerb::Files | ServiceVerb::Edit | ServiceVerb::Test) => {
-                    Some("a workload has no files on this machine")
-                }
+                (
+                    Some(ServiceRef::Workload(_)),
+                    ServiceVerb::Files | ServiceVerb::Edit | ServiceVerb::Revert | ServiceVerb::Test,
+                ) => Some("a workload has no files on this machine"),
                 // Only the Kubernetes front changes a cluster, with the action of `SelectedService::with_own_key`.
                 (Some(ServiceRef::Workload(_)), ServiceVerb::Restart) => Some("R on its tab restarts a workload"),
                 (Some(ServiceRef::Workload(_)), ServiceVerb::Reload) => Some("a workload can only be restarted"),
@@ -332,6 +344,8 @@ impl<V: View> Context<V> {
         flags.extend_from_slice(&selected.flags);
         if verb == ServiceVerb::Edit {
             flags.extend(selected.file_flags());
+        } else if verb == ServiceVerb::Revert {
+            flags.extend(selected.own_file.iter().map(|path| format!("--file={path}")));
         }
         self.open_manage_pane(subcommand, &selected.short_name(), selected.service(), &flags)
     }
@@ -387,8 +401,16 @@ pub fn manage_action(
     if let Some(service) = service {
         argv.extend(["--".to_owned(), service.name().to_owned()]);
     }
+    let file = flags
+        .iter()
+        .find_map(|flag| flag.strip_prefix("--file=")?.rsplit('/').next());
+    let title = match file {
+        Some(file) => format!("{subcommand} {}", escape_line(file)),
+        None if subcommand == "revert" => format!("revert the last change of {name}"),
+        None => format!("{subcommand} {name}"),
+    };
     let mut spec = PaneSpec {
-        name: Some(format!("{subcommand} {name}")),
+        name: Some(title),
         command: Some(argv),
         on_exit: OnExit::Close,
         ..PaneSpec::default()

@@ -486,6 +486,16 @@ fn a_row_of_a_service_has_its_verbs() {
         opened_by(&mut pane, "; e").unwrap(),
         "qd manage edit --pause --started=99 --mentioned=/etc/shop.ini:3 -- pid:7"
     );
+    assert_eq!(
+        opened_by(&mut pane, "; u").unwrap(),
+        "qd manage revert --pause --started=99 -- pid:7"
+    );
+    let listed = press(&mut pane, ";");
+    assert!(
+        listed.contains("e edit  u revert") && listed.contains("files"),
+        "{listed}"
+    );
+    press(&mut pane, "Esc");
     assert!(press(&mut pane, "a").contains("shop: restart"));
 }
 

@@ -81,6 +81,8 @@ pub struct Companions {
     pub panes: BTreeMap<Role, PaneSpec>,
     /// The role to expand where only one companion fits (default: the first).
     pub most_relevant: Option<Role>,
+    /// The companion to which the user has asked to go, with the number of that request. Each moves the focus once.
+    pub focus_request: Option<(Role, u32)>,
 }
 
 impl Companions {

@@ -93,6 +93,12 @@ impl Diagnosis {
         let clauses = symptom.map(|symptom| &symptom.text).into_iter().chain(load);
         parts.extend(clauses.map(|clause| clause.render("", clock)));
         parts.dedup();
+        // A quoted message may end with a full stop of its own.
+        for part in parts.iter_mut().rev().skip(1) {
+            if part.ends_with('.') && !part.ends_with("..") {
+                part.pop();
+            }
+        }
         parts.join("; ")
     }
 

@@ -84,7 +84,16 @@ impl<'a> ServiceFinder<'a> {
     pub fn entity_of(&self, process: &Arc<Process>) -> Entity {
         service_entity(self.sample, process, &|id| {
             let known = self.container_name.as_ref().and_then(|name_of| name_of(id));
-            known.or_else(|| {
+            let listed = || {
+                Some(
+                    self.containers
+                        .iter()
+                        .find(|container| container.id == id)?
+                        .name
+                        .clone(),
+                )
+            };
+            known.or_else(listed).or_else(|| {
                 let stated = self.stated_names.get_or_init(|| facts::container_names(self));
                 stated.get(id).map(|name| (*name).to_owned())
             })

@@ -57,6 +57,10 @@ fn table(kind: TableKind, state: &Arc<HostState>, facts: &HostFacts, query: &Que
     if kind != TableKind::Services || facts.window().is_none() {
         return Table::new(kind, state, query);
     }
-    let services = facts.service_finder(&state.sample).with_connections().list();
+    let services = facts
+        .service_finder(&state.sample)
+        .with_container_names(crate::files::FileWatch::container_name)
+        .with_connections()
+        .list();
     Table::from_services(services, state, query)
 }

@@ -33,6 +33,7 @@ pub(crate) fn selection(workload: &ObjectName, cluster: &ClusterRef, is_read_onl
         .with_own_key(ServiceVerb::Restart, "R")
         .without(ServiceVerb::Files)
         .without(ServiceVerb::Edit)
+        .without(ServiceVerb::Revert)
         .without(ServiceVerb::Test)
         .without(ServiceVerb::Reload)
         .read_only(is_read_only.then_some(READ_ONLY))

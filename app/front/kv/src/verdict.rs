@@ -268,7 +268,13 @@ pub(crate) fn conditions(program: &str, address: &str, verdict: &Verdict) -> Vec
             CanWrite::Partly => text!("{subject} at {} cannot write some keys", address),
             _ => text!("{subject} at {} is degraded", address),
         };
-        condition.reason = Some(problem.sentence.clone().into());
+        // The summary has the address already.
+        let predicate = problem
+            .sentence
+            .strip_prefix(address)
+            .filter(|rest| rest.starts_with(' '));
+        let reason = predicate.map_or_else(|| problem.sentence.clone(), |predicate| format!("it{predicate}"));
+        condition.reason = Some(reason.into());
         condition.advice = (!problem.repair.is_empty()).then(|| text!("Next: {}.", &problem.repair));
         condition.endpoint = endpoint(problem.address.as_deref().unwrap_or(address));
         (Entity::new(EntityKind::Program, program), condition)

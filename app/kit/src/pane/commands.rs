@@ -454,7 +454,8 @@ impl<V: View> ResourcePane<V> {
                     spec.short_label.map_or_else(|| spec.label.to_string(), str::to_owned),
                 ))
             };
-            return all.iter().filter_map(second).collect();
+            let cancel = (prefix == ";").then(|| ("Esc".to_owned(), "cancel".to_owned()));
+            return all.iter().filter_map(second).chain(cancel).collect();
         }
         all.retain(|spec| spec.hint.is_some());
         let own = all

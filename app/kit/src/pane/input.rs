@@ -83,11 +83,25 @@ impl<V: View> ResourcePane<V> {
                 self.cx.modal.take_if(|_| spec.disabled.is_none());
                 return self.run(spec);
             }
-            None if has_longer => self.prefix = Some(keys),
+            None if has_longer => {
+                self.prefix = Some(keys);
+                self.list_verbs();
+            }
             None if prefix.is_some() => self.cx.error(format!("{keys} is not bound; ? lists the keys")),
             None => return false,
         }
         true
+    }
+
+    /// Lists the verbs in the pane after `;`, since a narrow hint bar has room for only the first ones.
+    fn list_verbs(&mut self) {
+        if self.prefix.as_deref() == Some(";") {
+            let verbs = self.hints().into_iter().filter(|(key, _)| key != "Esc");
+            let verbs = Vec::from_iter(verbs.map(|(key, verb)| format!("{key} {verb}")));
+            if !verbs.is_empty() {
+                self.cx.status.show(verbs.join("  "), qd_ui::Role::HintKey);
+            }
+        }
     }
 
     fn run_selected_action(&mut self) -> bool {

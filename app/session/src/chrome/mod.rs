@@ -45,6 +45,8 @@ pub(crate) struct Chrome {
     tour: Option<tour::Tour>,
     /// The text of the last [`crate::GUIDE_REQUEST`].
     guide: String,
+    /// The status line's text about the last recovery, and when that was reported.
+    recovery_notice: Option<(String, Instant)>,
     buffers: PasteBuffers,
     palette_scores: HashMap<String, u32>,
     command_history: Vec<String>,
@@ -65,11 +67,24 @@ impl Chrome {
             messages: Messages::default(),
             tour: None,
             guide: String::new(),
+            recovery_notice: None,
             buffers: PasteBuffers::default(),
             palette_scores: HashMap::new(),
             command_history: Vec::new(),
             started: Instant::now(),
         }
+    }
+
+    /// Sets or removes the status line's text about a recovery. A toast is gone before the map turns green.
+    pub(crate) fn set_recovery_notice(&mut self, text: Option<String>) {
+        self.recovery_notice = text.map(|text| (text, Instant::now()));
+        self.touch();
+    }
+
+    pub(crate) fn recovery_notice(&self) -> Option<&str> {
+        const LIFETIME: std::time::Duration = std::time::Duration::from_secs(180);
+        let (text, since) = self.recovery_notice.as_ref()?;
+        (since.elapsed() < LIFETIME).then_some(text)
     }
 
     pub(crate) fn generation(&self) -> u64 {

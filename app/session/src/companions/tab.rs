@@ -38,6 +38,8 @@ pub(super) struct FollowedTab {
     pending: Option<(Arc<Companions>, Instant)>,
     /// Whether `request` came from a key or click in the leader, and has not been carried out yet.
     is_users_choice: bool,
+    /// The last request for the focus that was carried out.
+    focus_request: Option<(Role, u32)>,
     members: BTreeMap<Role, Member>,
     /// The shape in which this part left the tab. Another one is the user's work.
     shape: Option<Vec<(PaneId, Rect)>>,
@@ -91,6 +93,7 @@ impl FollowedTab {
         let mut followed = Self {
             id: tab.id,
             leader,
+            focus_request: request.focus_request,
             request,
             pending: None,
             is_users_choice: false,
@@ -157,7 +160,18 @@ impl FollowedTab {
             self.arrange(model, &mut effects);
             self.name_tab(model, &mut effects);
         }
+        if self.pending.is_none() && self.focus_request != self.request.focus_request {
+            self.focus_request = self.request.focus_request;
+            effects.extend(self.move_focus(model).unwrap_or_default());
+        }
         effects
+    }
+
+    /// Moves the focus to the requested companion, unless it has left the leader meanwhile.
+    fn move_focus(&self, model: &mut Model) -> Option<Vec<Effect>> {
+        let (role, _) = self.focus_request.filter(|_| model.focused() == Some(self.leader))?;
+        let pane = topmost(model, model.tab(self.id)?, self.members.get(&role)?.pane)?;
+        model.apply(&Action::FocusPane(pane).into()).ok()
     }
 
     fn current_shape(&self, model: &Model) -> Vec<(PaneId, Rect)> {

@@ -12,14 +12,41 @@ pub(crate) fn output(action: &Action, text: &str) -> OpenOverlay {
     Purpose::View.with(Viewer::new(action.name(), lines.collect()))
 }
 
-/// Shows the paths of a report and its bundle, and then the Markdown as it is, so that a copy is valid.
+/// Returns a line of Markdown without the marks of headings, bold text, code spans and escapes.
+fn without_marks(line: &str) -> String {
+    let heading = line
+        .trim_start_matches('#')
+        .strip_prefix(' ')
+        .filter(|_| line.starts_with('#'));
+    let mut rest = heading.unwrap_or(line);
+    let mut plain = String::new();
+    while let Some(start) = rest.find(['`', '*', '\\']) {
+        let (before, marked) = rest.split_at(start);
+        plain.push_str(before);
+        let (fence, after) = marked.split_at(marked.len() - marked.trim_start_matches('`').len());
+        let is_escape = marked.starts_with('\\') && marked[1..].starts_with(|next: char| next.is_ascii_punctuation());
+        let (kept, remaining) = match after.split_once(fence).filter(|_| !fence.is_empty()) {
+            Some((code, remaining)) => (code.trim(), remaining),
+            None if marked.starts_with("**") => ("", &marked[2..]),
+            None if is_escape => marked[1..].split_at(1),
+            None => marked.split_at(1),
+        };
+        plain.push_str(kept);
+        rest = remaining;
+    }
+    plain + rest
+}
+
+/// Shows the paths of a report and its bundle, and then its text. A copy has the Markdown.
 pub(crate) fn report(files: &str, page: &str) -> OpenOverlay {
     let mut lines = Vec::from_iter(files.lines().map(|line| ViewerLine::new(line, Role::TextInfo)));
     lines.extend((!page.is_empty()).then(|| ViewerLine::new("", Role::Text)));
+    let mut source = Vec::from_iter(lines.iter().map(|line| line.text.clone()));
     // The fence and the language of the open code block.
     let mut block: Option<(&str, &str)> = None;
     for line in page.lines() {
         let text = line.trim_start();
+        let was_in_block = block.is_some();
         let role = match block {
             Some((fence, _)) if text == fence => {
                 block = None;
@@ -34,9 +61,15 @@ pub(crate) fn report(files: &str, page: &str) -> OpenOverlay {
             None if text.starts_with('#') => Role::PopupTitle,
             _ => Role::Text,
         };
-        lines.push(ViewerLine::new(line, role));
+        let shown = match (was_in_block, block.is_some()) {
+            (false, false) => without_marks(line),
+            (true, true) => line.to_owned(),
+            _ => String::new(),
+        };
+        lines.push(ViewerLine::new(shown, role));
+        source.push(line.to_owned());
     }
-    Purpose::View.with(Viewer::new("report", lines))
+    Purpose::View.with(Viewer::new("report", lines).with_source(source))
 }
 
 pub(crate) fn help(keymap: &Keymap) -> OpenOverlay {
@@ -106,4 +139,22 @@ pub(crate) fn messages(messages: &Messages) -> OpenOverlay {
 /// Formats a time as local `HH:MM:SS`.
 fn clock_text(at: SystemTime) -> String {
     jiff::Zoned::try_from(at).map_or_else(|_| "--:--:--".to_owned(), |at| at.strftime("%H:%M:%S").to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_shown_without_its_marks() {
+        for (markdown, shown) in [
+            ("# Incident: `nginx` failed", "Incident: nginx failed"),
+            (
+                "- **Cause:** ``a `b` **c**``, 2 * 3 \\| `",
+                "- Cause: a `b` **c**, 2 * 3 | `",
+            ),
+        ] {
+            assert_eq!(without_marks(markdown), shown);
+        }
+    }
 }

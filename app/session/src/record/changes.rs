@@ -35,7 +35,9 @@ impl Records {
                 if has_value(&record, "outcome", "recovered") {
                     let keys = keys_or_command(settings.keymap(), Extension::Report.name());
                     clients.notify(Level::Info, &format!("{text} ({keys}: write-up)"), chrome);
+                    chrome.set_recovery_notice(Some(format!("\u{2713} recovered ({keys}: report)")));
                 } else {
+                    chrome.set_recovery_notice(None);
                     clients.notify(Level::Warn, &text, chrome);
                 }
             }

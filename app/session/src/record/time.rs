@@ -234,7 +234,7 @@ impl Records {
     pub(crate) fn time_mark(&self, id: PaneId, client: Option<u32>, model: &Model, panes: &Panes) -> &'static str {
         let follows = || self.is_rewound(id, client, model) || time_mode(id, panes) == Some(TimeMode::Follows);
         match self.time.followed.1 {
-            _ if self.is_left_out(id) => "not recorded",
+            _ if self.is_left_out(id) => "screen not recorded",
             Some(_) if self.replay.is_none() && self.time.owner == client && !follows() => "live only",
             _ => "",
         }

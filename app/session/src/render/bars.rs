@@ -22,6 +22,8 @@ use crate::{
 
 /// The status line shows round trips of at least this length.
 const SLOW_LINK: Duration = Duration::from_millis(50);
+/// From this width, the status line has room for a recovery beside an alert.
+const RECOVERY_COLUMNS: u16 = 140;
 /// With more keys that work without the leader, the bar lists those instead of the leader's.
 const MAX_DIRECT_KEYS: usize = 2;
 
@@ -142,6 +144,16 @@ impl Bars {
             status,
             size_notice: None,
         };
+        // In a narrow bar, the result waits until the incident has ended.
+        let has_room = !bars.has_alert() || model.size().cols >= RECOVERY_COLUMNS;
+        if let Some(text) = chrome.recovery_notice().filter(|_| has_room) {
+            let item = StatusItem {
+                text: text.to_owned(),
+                role: Role::TextOk,
+            };
+            // The last items are kept longest, and the very last may be the root view's badge.
+            bars.status.insert(bars.status.len().saturating_sub(1), item);
+        }
         if settings.hints() == Hints::Off || model.bottom_bar().is_none() {
             return bars;
         }
@@ -164,6 +176,10 @@ impl Bars {
             size.rows,
             keys_or_command(keymap, "palette")
         ));
+    }
+
+    fn has_alert(&self) -> bool {
+        self.status.iter().any(|item| item.role == Role::TabBell)
     }
 
     fn add(&mut self, actions: Vec<Action>, key: impl Into<String>, label: impl Into<String>) {
@@ -195,7 +211,13 @@ impl Bars {
                 own.insert(own.len().min(1), ("Esc".to_owned(), "back".to_owned()));
             }
             own.splice(own.len().min(1)..own.len().min(1), records.history_hints(model, panes));
-            own.splice(own.len().min(1)..own.len().min(1), root_hint);
+            // `#` is not among the choices of an unfinished command.
+            let is_choosing = own.iter().any(|(key, label)| key == "Esc" && label == "cancel");
+            own.splice(own.len().min(1)..own.len().min(1), root_hint.filter(|_| !is_choosing));
+            if self.has_alert() {
+                // An alert leaves room for two hints in a narrow bar, and `;` leads to the repair.
+                own.sort_by_key(|(key, _)| key != ";");
+            }
             own.into_iter()
                 .for_each(|(key, label)| self.add(Vec::new(), key, label));
         }

@@ -55,6 +55,11 @@ impl Session {
             self.event_loop.set_task(Box::new(move || task()?.into_output()));
             return Ok(());
         }
+        self.chrome.set_recovery_notice(None);
+        if let Some(dialog) = self.model.focused().filter(|id| is_finished_dialog(*id, &self.model)) {
+            let effects = self.model.remove_pane(dialog);
+            self.run_effects(effects);
+        }
         self.chrome
             .report(crate::chrome::Level::Info, "writing the report and the bundle");
         self.in_background(task, |session, result| {
@@ -66,4 +71,12 @@ impl Session {
         });
         Ok(())
     }
+}
+
+/// Returns whether a pane is that of a `qd manage` which only waits to be closed.
+fn is_finished_dialog(pane: qd_mux::PaneId, model: &qd_mux::Model) -> bool {
+    model.pane(pane).is_some_and(|info| {
+        let subcommand = info.spec.command.as_ref().and_then(|words| words.get(1));
+        subcommand.is_some_and(|word| word == "manage") && info.title == qd_kit::verbs::FINISHED_TITLE
+    })
 }

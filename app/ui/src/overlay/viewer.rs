@@ -56,6 +56,8 @@ pub struct Viewer {
     title: String,
     nothing: String,
     lines: Vec<ViewerLine>,
+    /// The text that is copied for each line, if that differs from what is shown.
+    source: Vec<String>,
     filter: LineEdit,
     typing: Typing,
     long: LongLines,
@@ -81,6 +83,7 @@ impl Viewer {
             title: title.into(),
             nothing: "nothing yet".into(),
             lines,
+            source: Vec::new(),
             filter: LineEdit::default(),
             typing: Typing::No,
             long: LongLines::Wrap,
@@ -100,6 +103,13 @@ impl Viewer {
         self
     }
 
+    /// Sets the text that is copied in place of each line, such as its Markdown.
+    #[must_use]
+    pub fn with_source(mut self, source: Vec<String>) -> Self {
+        self.source = source;
+        self
+    }
+
     /// Sets the text of an empty viewer.
     #[must_use]
     pub fn with_nothing(mut self, words: impl Into<String>) -> Self {
@@ -111,6 +121,7 @@ impl Viewer {
     pub fn set_lines(&mut self, lines: Vec<ViewerLine>) {
         let (at, followed) = (self.at, self.at + 1 >= self.shown.len());
         self.lines = lines;
+        self.source.clear();
         self.refilter();
         self.at = if followed { usize::MAX } else { at }.min(self.shown.len().saturating_sub(1));
     }
@@ -140,8 +151,8 @@ impl Viewer {
             .get(entries)
             .unwrap_or_default()
             .iter()
-            .filter_map(|i| self.lines.get(*i));
-        let text: Vec<&str> = lines.map(|l| l.text.as_str()).collect();
+            .filter_map(|i| self.source.get(*i).or(self.lines.get(*i).map(|line| &line.text)));
+        let text: Vec<&str> = lines.map(String::as_str).collect();
         if text.is_empty() {
             Outcome::Changed
         } else {

@@ -1,6 +1,9 @@
 //! Finds the addresses in arguments and configuration of any syntax. The file may be invalid, so it is not parsed.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+};
 
 use qd_diagnosis::Endpoint;
 
@@ -75,6 +78,7 @@ const MAX_DEPTH: usize = 64;
 pub(super) struct Addresses {
     pub(super) listeners: Vec<Endpoint>,
     pub(super) upstreams: Vec<Endpoint>,
+    peers: Vec<Endpoint>,
 }
 
 /// Parses a port, `HOST:PORT`, a URL with a port, or the path of a socket.
@@ -142,11 +146,20 @@ fn split_setting(setting: &str) -> (&str, Option<&str>) {
     (parts.next().unwrap_or_default(), parts.next())
 }
 
+/// Returns the addresses in a program's configuration that are neither its listeners nor certain to be called: those
+/// without a scheme, and each `host` with the `port` beside it.
+#[must_use]
+pub fn peer_addresses(text: &str, program: &str) -> Vec<Endpoint> {
+    scan(text, program).peers
+}
+
 /// Scans the text of a program, whose own name is a section of the server too.
 pub(super) fn scan(text: &str, program: &str) -> Addresses {
     let mut found = Addresses::default();
     // The enclosing sections, each with its indentation if that ends it.
     let mut sections = Vec::<(String, Option<usize>)>::new();
+    // The hosts and the peers' ports, by their sections and the start of their setting.
+    let (mut hosts, mut ports) = (BTreeMap::new(), BTreeMap::new());
     let text = with_usual_ports(text);
     for line in setting_lines(&text).filter(|line| !line.trim().is_empty()) {
         let (indent, content) = (line.len() - line.trim_start().len(), line.trim());
@@ -172,13 +185,28 @@ pub(super) fn scan(text: &str, program: &str) -> Addresses {
                 let is_own = |scope: &str| scope.is_empty() || scope == program || SERVER_SECTIONS.contains(&scope);
                 let mut is_listener =
                     || LISTEN_SETTINGS.contains(&name) || ADDRESS_SETTINGS.contains(&name) && scopes.all(is_own);
+                let group = || {
+                    let names = sections.iter().map(|(section, _)| section.clone());
+                    Vec::from_iter(names.chain(prefix.map(str::to_owned)))
+                };
+                if ["host", "hostname"].contains(&name) {
+                    let ip = if word == "localhost" {
+                        Ok(Ipv4Addr::LOCALHOST.into())
+                    } else {
+                        word.parse::<IpAddr>()
+                    };
+                    hosts.extend(ip.ok().map(|ip| (group(), ip)));
+                }
                 match endpoint(word) {
                     // Elsewhere, this could be the user and the start of the password in a URL.
                     Some(Endpoint::Name(..)) if !is_upstream => {}
                     Some(address) if !is_upstream && is_listener() => found.listeners.push(address),
-                    Some(Endpoint::Tcp(address, _)) if address.ip().is_unspecified() => {}
+                    Some(Endpoint::Tcp(address, _)) if address.ip().is_unspecified() => {
+                        ports.extend((name == "port").then(|| (group(), address.port())));
+                    }
                     Some(address) if is_upstream || word.contains("://") => found.upstreams.push(address),
-                    _ => {}
+                    Some(address) => found.peers.push(address),
+                    None => {}
                 }
                 let is_first = std::mem::replace(&mut setting, word.to_lowercase()).is_empty();
                 is_upstream |= is_first && UPSTREAM_SETTINGS.contains(&setting.as_str());
@@ -190,6 +218,10 @@ pub(super) fn scan(text: &str, program: &str) -> Addresses {
             }
         }
     }
+    let pairs = ports
+        .iter()
+        .filter_map(|(group, port)| Some(SocketAddr::new(*hosts.get(group)?, *port)));
+    found.peers.extend(pairs.map(|address| Endpoint::Tcp(address, None)));
     found
 }
 
@@ -223,6 +255,27 @@ mod tests {
             let shown = [found.listeners, found.upstreams]
                 .map(|all| Vec::from_iter(all.iter().map(Endpoint::to_string)).join(" "));
             assert_eq!(shown, [listeners, upstreams], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_host_and_a_port_of_one_group_are_a_peer() {
+        for (text, peers) in [
+            (
+                "[server]\nhost = 127.0.0.1\nport = 8000\n[redis]\nport = 6379\nhost = 127.0.0.1",
+                "127.0.0.1:6379",
+            ),
+            (
+                "DB_HOST=10.0.0.2\nREDIS_HOST=localhost\nREDIS_PORT=6380\nMAIL_PORT=25",
+                "127.0.0.1:6380",
+            ),
+            (
+                "cache:\n  addr: 127.0.0.1:6379\ndb:\n  host: db\n  port: 5432",
+                "127.0.0.1:6379",
+            ),
+        ] {
+            let found = Vec::from_iter(peer_addresses(text, "shop").iter().map(Endpoint::to_string));
+            assert_eq!(found.join(" "), peers, "{text}");
         }
     }
 }

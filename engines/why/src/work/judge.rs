@@ -11,6 +11,7 @@ use qd_diagnosis::{
     Text, build, text,
     work::{Episode, MIN_FAILURES, SURGE_FACTOR, WorkKind},
 };
+use qd_host_model::evidence::ErrorClass;
 
 use super::{
     FailedWork,
@@ -236,8 +237,18 @@ fn refused_for_local_reason<'a>(attempts: &[&'a Attempt<'a>], now: Timestamp) ->
     let (first, last) = (refusals.first()?.time, refusals.last()?.time);
     let interval = last.since(first).checked_div(u32::try_from(refusals.len() - 1).ok()?)?;
     let continues = now.since(last) <= MAX_REFUSAL_DELAY.max(interval * MAX_MISSED_INTERVALS);
+    // An application repeats the refusal of a full or read-only store, so the line does not show who has refused.
+    let may_be_quoted = |attempt: &&Attempt<'_>| {
+        let is_state_of_store = matches!(attempt.entry.message.class, ErrorClass::Memory | ErrorClass::ReadOnly);
+        is_state_of_store && attempt.entry.is_error && attempt.client.address.is_none()
+    };
+    let text = if refusals.iter().all(may_be_quoted) {
+        text!("{} attempts in its log failed", refusals.len())
+    } else {
+        text!("it refused {} attempts of its clients", refusals.len())
+    };
     (refusals.len() >= MIN_FAILURES && continues).then(|| Failures {
-        text: text!("it refused {} attempts of its clients", refusals.len()),
+        text,
         attempts: refusals,
         follows_success: attempts
             .iter()

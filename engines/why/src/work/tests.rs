@@ -123,6 +123,12 @@ fn a_refusal_of_what_a_client_has_sent_has_no_local_reason() {
 }
 
 #[test]
+fn a_stores_refusal_is_not_taken_for_the_applications() {
+    let line = "ERROR cannot save session: ResponseError: OOM command not allowed when used memory > 'maxmemory'.";
+    assert_eq!(symptom("shop", 5, &[line; 3]), "3 attempts in its log failed");
+}
+
+#[test]
 fn a_denied_url_is_not_a_denied_file() {
     for refusal in [
         "INFO request rejected: permission denied path=/api/x",

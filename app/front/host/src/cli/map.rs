@@ -112,7 +112,9 @@ fn print(service: &ServiceRef, is_json: bool) -> Result<(), Failure> {
         )));
     };
     let host = sampling::diagnose(None);
-    let services = host.facts.service_finder(&host.state.sample).with_connections().list();
+    let services = super::named_finder(&host.facts, &host.state.sample)
+        .with_connections()
+        .list();
     let chosen = qd_services::select(name, services.iter())
         .map_err(|error| Failure::usage(format!("{error}; `qd services` lists what runs here")))?;
     let term = |service: &&Service| format!("service:={}", crate::tasks::quoted(service.name()));

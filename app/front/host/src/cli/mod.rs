@@ -37,14 +37,31 @@ const TOP_PROCESSES: usize = 10;
 /// The width at which the overview cuts command lines when its output is not a terminal.
 const OVERVIEW_WIDTH: usize = 160;
 
+/// Returns the finder of a command's services. It asks the runtimes for the containers' names, which may take 200 ms.
+fn named_finder<'a>(
+    facts: &'a qd_host::HostFacts,
+    sample: &'a qd_host_model::Sample,
+) -> qd_services::ServiceFinder<'a> {
+    let mut names = qd_services::ContainerNames::default();
+    names.update(sample);
+    facts
+        .service_finder(sample)
+        .with_container_names(move |id| names.get(id))
+}
+
 pub(crate) const SERVICES: DiagnosedServices = DiagnosedServices::new(
     || {
         let last = qd_host::feed::latest()?;
-        Some(last.facts.service_finder(&last.update.state.sample).list())
+        let finder = last.facts.service_finder(&last.update.state.sample);
+        Some(
+            finder
+                .with_container_names(crate::files::FileWatch::container_name)
+                .list(),
+        )
     },
     || {
         let host = sampling::diagnose_quietly(None);
-        host.facts.service_finder(&host.state.sample).list()
+        named_finder(&host.facts, &host.state.sample).list()
     },
 );
 

@@ -369,6 +369,7 @@ impl View for FilesView {
         Some(
             selected
                 .with_own_key(ServiceVerb::Edit, "e")
+                .with_own_key(ServiceVerb::Revert, "u")
                 .without(ServiceVerb::Files),
         )
     }

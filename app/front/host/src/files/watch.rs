@@ -123,6 +123,13 @@ impl FileWatch {
         Self::current().map_or_else(Vec::new, |watch| watch.containers.lock().clone())
     }
 
+    /// Returns the name of one of those by its full ID. The facts name a container only if its sockets are visible.
+    pub(crate) fn container_name(id: &str) -> Option<String> {
+        let watch = Self::current()?;
+        let containers = watch.containers.lock();
+        Some(containers.iter().find(|container| container.id == id)?.name.clone())
+    }
+
     /// Takes the containers for the next [`FileWatch::observe`].
     pub(crate) fn set_containers(&self, containers: &[Arc<Container>]) {
         containers.clone_into(&mut self.containers.lock());

@@ -21,6 +21,7 @@ const ESCAPE: char = '\x1b';
 #[derive(Clone, Copy)]
 pub(super) enum Tone {
     Plain,
+    Note,
     Heading,
     Command,
     Success,
@@ -36,6 +37,7 @@ impl Tone {
     fn style(self) -> (&'static str, &'static str) {
         match self {
             Self::Plain => ("0", ""),
+            Self::Note => ("2", ""),
             Self::Heading => ("1", ""),
             Self::Command => ("1;96", "  $ "),
             Self::Success => ("1;92", "\u{2713} "),
@@ -48,18 +50,36 @@ impl Tone {
 }
 
 fn styled(tone: Tone, text: &str) -> String {
-    let (style, mark) = tone.style();
+    let (style, _) = tone.style();
     let has_colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     if has_colour {
-        format!("\x1b[{style}m{mark}{}\x1b[0m", escape_line(text))
+        format!("\x1b[{style}m{text}\x1b[0m")
     } else {
-        format!("{mark}{}", escape_line(text))
+        text.to_owned()
     }
 }
 
-/// Prints one line, with its control characters escaped.
+/// Breaks a text between words. Its first row has the mark, and the others are indented as far.
+fn wrapped_rows(mark: &str, text: &str, columns: usize) -> Vec<String> {
+    let indent = " ".repeat(qd_ui::width(mark));
+    let rows = qd_ui::wrap(text, columns.saturating_sub(indent.len()));
+    let starts = std::iter::once(mark).chain(std::iter::repeat(indent.as_str()));
+    Vec::from_iter(
+        starts
+            .zip(rows)
+            .map(|(start, row)| format!("{start}{}", text[row].trim_end())),
+    )
+}
+
+/// Prints one line, with its control characters escaped. In a terminal it wraps between words.
 pub(super) fn show(tone: Tone, text: &str) {
-    output::print(&format!("{}\n", styled(tone, text)));
+    let size = rustix::termios::tcgetwinsize(io::stdout())
+        .ok()
+        .filter(|size| size.ws_col > 0);
+    let columns = size.map_or(usize::MAX, |size| size.ws_col.into());
+    let (_, mark) = tone.style();
+    let rows = wrapped_rows(mark, &escape_line(text), columns);
+    output::print(&format!("{}\n", styled(tone, &rows.join("\n"))));
 }
 
 /// Replaces the current line of a terminal. An empty text clears it.
@@ -157,7 +177,12 @@ impl<'a> Dialog<'a> {
 
     /// Returns the command's result. A pane that would close with it first waits for a key.
     pub(super) fn finish(&self, result: Result<Next, Failure>) -> Result<(), Failure> {
-        let close = || self.choose(&[("Esc", "close")]);
+        let close = || {
+            if self.is_interactive() {
+                output::print(&format!("\x1b]2;{}\x07", qd_kit::verbs::FINISHED_TITLE));
+            }
+            self.choose(&[("Esc", "close")])
+        };
         match result {
             Ok(Next::Pause) if self.is_in_own_pane => {
                 close();
@@ -171,5 +196,18 @@ impl<'a> Dialog<'a> {
             }
             Err(failure) => Err(failure),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_wraps_between_its_words() {
+        assert_eq!(
+            wrapped_rows("  $ ", "docker compose config --quiet", 30),
+            ["  $ docker compose config", "    --quiet"]
+        );
     }
 }

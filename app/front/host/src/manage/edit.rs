@@ -17,7 +17,7 @@ use super::{
     apply::{self, ChangedFile},
     command::{CommandLine, own_uid},
     dialog::{Dialog, ENTER, Tone, show},
-    known_files::{Candidate, KnownFile, Mention},
+    known_files::{Candidate, KnownFile, Mention, obvious_file},
     resolve::{Machine, ManagedService},
 };
 use crate::files::versions::Versions;
@@ -158,7 +158,10 @@ fn choose<'a>(dialog: &Dialog<'_>, name: &str, files: &'a [Candidate]) -> Option
             );
         }
         let digits = format!("1-{}", page.len());
-        let mut keys = vec![("Enter", "edit the first"), (&digits, "edit that one")];
+        let mut keys = match page {
+            [_] => vec![("Enter", "edit it")],
+            _ => vec![("Enter", "edit the first"), (&digits, "edit that one")],
+        };
         keys.extend((files.len() > PAGE_SIZE).then_some(("Space", "more files")));
         keys.push(("Esc", "cancel"));
         match dialog.choose(&keys)? {
@@ -183,24 +186,38 @@ fn edit_and_apply(
     apply::after_file_change(dialog, service, &edit.file)
 }
 
+/// Returns a service's files, the likeliest first. One without a line in question gets that of its recent change.
+fn located_files(dialog: &Dialog<'_>, service: &ManagedService, mentions: &[Mention]) -> Vec<Candidate> {
+    let mut files = service.ranked_files(mentions);
+    for candidate in files.iter_mut().filter(|candidate| candidate.line.is_none()) {
+        let changed = candidate
+            .has_changed
+            .then(|| changed_line(dialog, &candidate.file.path));
+        candidate.line = changed.flatten().or(candidate.section_line);
+    }
+    files
+}
+
 /// Edits the file that an error names, or else the one that the user chooses.
 pub(super) fn edit_service(
     dialog: &Dialog<'_>,
     service: &ManagedService,
     mentions: &[Mention],
 ) -> Result<Next, Failure> {
-    let files = service.ranked_files(mentions);
+    let files = located_files(dialog, service, mentions);
     let name = service.name();
-    let chosen = match &files[..] {
-        [] => {
+    let needs_root = |path: &str| own_uid() == 0 || access(path, Access::WRITE_OK).is_err();
+    let chosen = match obvious_file(&files, needs_root) {
+        _ if files.is_empty() => {
             return Err(Failure::failed(format!(
                 "no configuration file of {name} was found; name one with --file"
             )));
         }
-        [only] if !only.file.is_presumed => Some(only),
-        [first, ..] if first.is_mentioned() => Some(first),
-        _ if !dialog.is_interactive() => return Err(Failure::usage(format!("cannot edit {name} without a terminal"))),
-        _ => choose(dialog, name, &files),
+        Some(obvious) => Some(obvious),
+        None if !dialog.is_interactive() => {
+            return Err(Failure::usage(format!("cannot edit {name} without a terminal")));
+        }
+        None => choose(dialog, name, &files),
     };
     match chosen {
         Some(candidate) => edit_and_apply(dialog, service, &candidate.file.path, candidate.line),
@@ -271,8 +288,7 @@ pub(super) fn run(dialog: &Dialog<'_>, args: &EditArgs) -> Result<Next, Failure>
         .map(|name| ManagedService::resolve(name, args.pane.started));
     match (service.transpose()?, file) {
         (Some(service), Some(path)) => {
-            let known = service
-                .ranked_files(&mentions)
+            let known = located_files(dialog, &service, &mentions)
                 .into_iter()
                 .find(|known| known.file.is_named(&path));
             edit_and_apply(dialog, &service, &path, known.and_then(|known| known.line))

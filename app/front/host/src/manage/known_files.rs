@@ -66,6 +66,8 @@ pub(super) struct KnownFile {
     pub(super) role: FileRole,
     /// Whether it is only its program's usual file, which this service may not read.
     pub(super) is_presumed: bool,
+    /// The party that has chosen the path, if that is neither root nor this user. It could have named any file.
+    pub(super) named_by: Option<&'static str>,
 }
 
 impl KnownFile {
@@ -75,6 +77,7 @@ impl KnownFile {
             inner_path: None,
             role,
             is_presumed: false,
+            named_by: None,
         }
     }
 
@@ -109,10 +112,12 @@ enum Clue {
     /// A package owns it and would overwrite an edit, or the service may not read it.
     Packaged,
     None,
+    /// A message has its path without a line, which may be for any reason.
+    Named,
     Changed(Timestamp),
     /// It has a port or setting of a finding. The time is that of a recent change.
     HasTerm(Option<Timestamp>),
-    /// An error names it. The first of several errors counts most.
+    /// An error names one of its lines. The first of several errors counts most.
     Mentioned(Reverse<usize>),
 }
 
@@ -120,16 +125,15 @@ enum Clue {
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) file: KnownFile,
+    /// The line that an error names, or that has a port or setting of a finding.
     pub(super) line: Option<u64>,
+    /// The start of its service in a Compose file.
+    pub(super) section_line: Option<u64>,
+    pub(super) has_changed: bool,
+    pub(super) is_mentioned: bool,
     /// The reason for its rank, in a few words.
     pub(super) remark: String,
     clue: Clue,
-}
-
-impl Candidate {
-    pub(super) fn is_mentioned(&self) -> bool {
-        matches!(self.clue, Clue::Mentioned(_))
-    }
 }
 
 /// Returns the first line that has one of these ports, or that sets one of these settings, with that term.
@@ -169,15 +173,18 @@ fn candidate(file: KnownFile, mentions: &[Mention], terms: &[String], now: Times
     let mention = mentions
         .iter()
         .enumerate()
-        .find(|(_, mention)| file.is_named(&mention.path));
+        .filter(|(_, mention)| file.is_named(&mention.path))
+        .min_by_key(|(_, mention)| mention.line.is_none());
     let mut remarks = Vec::from_iter(file.is_presumed.then(|| "the usual file; it may not use it".to_owned()));
     remarks.extend(mention.map(|_| "named in an error".to_owned()));
     remarks.extend(term.map(|(_, term)| format!("has {term}")));
     let age = |time| HumanDuration(Duration::from_secs(now.since(time).as_secs()));
     remarks.extend(changed_at.map(|time| format!("changed {} ago", age(time))));
+    remarks.extend(file.named_by.map(|party| format!("path from {party}")));
     let clue = match (mention, term, changed_at) {
-        (Some((index, _)), ..) => Clue::Mentioned(Reverse(index)),
-        (None, Some(_), time) => Clue::HasTerm(time),
+        (Some((index, Mention { line: Some(_), .. })), ..) => Clue::Mentioned(Reverse(index)),
+        (_, Some(_), time) => Clue::HasTerm(time),
+        (Some(_), None, time) => time.map_or(Clue::Named, Clue::Changed),
         _ if file.is_presumed => Clue::Packaged,
         _ if file.path.starts_with("/usr/lib/") || file.path.starts_with("/lib/") => Clue::Packaged,
         (None, None, Some(time)) => Clue::Changed(time),
@@ -187,10 +194,32 @@ fn candidate(file: KnownFile, mentions: &[Mention], terms: &[String], now: Times
         line: mention
             .and_then(|(_, mention)| mention.line)
             .or(term.map(|(line, _)| line)),
+        section_line: None,
+        has_changed: changed_at.is_some(),
+        is_mentioned: mention.is_some(),
         remark: remarks.join(", "),
         clue,
         file,
     }
+}
+
+fn rank(files: Vec<KnownFile>, mentions: &[Mention], terms: &[String], now: Timestamp) -> Vec<Candidate> {
+    let mut ranked = Vec::from_iter(files.into_iter().map(|file| candidate(file, mentions, terms, now)));
+    ranked.sort_by_key(|candidate| Reverse(candidate.clue));
+    ranked
+}
+
+/// Returns the file that may be opened without a question: the only one, or the first if an error names it.
+///
+/// `needs_root` returns whether an editor would have root's rights on a path.
+pub(super) fn obvious_file(ranked: &[Candidate], needs_root: impl Fn(&str) -> bool) -> Option<&Candidate> {
+    let obvious = match ranked {
+        [only] if !only.file.is_presumed => only,
+        [first, ..] if first.is_mentioned => first,
+        _ => return None,
+    };
+    let is_risky = obvious.file.named_by.is_some() && needs_root(&obvious.file.path);
+    (!is_risky).then_some(obvious)
 }
 
 impl ManagedService {
@@ -203,7 +232,10 @@ impl ManagedService {
                 // These include the files deep in a mounted directory that a running server reads.
                 let read = qd_service_files::configuration_paths(&self.service, &self.machine.sample).into_iter();
                 let read = read.map(|path| KnownFile::new(path, FileRole::Configuration));
-                definitions.chain(mounted_files(container)).chain(read).collect()
+                let all = definitions.chain(mounted_files(container)).chain(read);
+                // An image can bring its own labels.
+                let named_by = Some("the container");
+                all.map(|file| KnownFile { named_by, ..file }).collect()
             }
             Manager::Guest(_) => Vec::new(),
             // Its paths are those of its own file system.
@@ -239,7 +271,14 @@ impl ManagedService {
         let definitions = Vec::from_iter(reliable().flat_map(definitions));
         // The model has only the files that could be read. Another user's arguments must not lead sudoedit to any other.
         let named = reliable().flat_map(|launch| launch.known_config_files(&launch.reader(sample)));
-        let mut paths = Vec::from_iter(named.chain(settings.files.iter().map(|file| file.path.clone())));
+        let named = Vec::from_iter(named);
+        let has_foreign_launch = !settings.launches.iter().all(is_trusted_launch);
+        let mut paths = Vec::from_iter(
+            named
+                .iter()
+                .cloned()
+                .chain(settings.files.iter().map(|file| file.path.clone())),
+        );
         paths.retain(|path| !definitions.contains(path) && may_exist(path));
         let is_presumed = paths.is_empty();
         if is_presumed {
@@ -252,6 +291,8 @@ impl ManagedService {
         }
         let configuration = paths.into_iter().map(|path| KnownFile {
             is_presumed,
+            named_by: (has_foreign_launch && !is_presumed && !named.contains(&path))
+                .then_some("another user's process"),
             ..KnownFile::new(path, FileRole::Configuration)
         });
         configuration
@@ -316,13 +357,7 @@ impl ManagedService {
         let words = findings.split(|letter: char| !letter.is_alphanumeric() && !"_-".contains(letter));
         let settings = words.filter(|word| word.len() >= MIN_SETTING_CHARS && word.starts_with(char::is_alphabetic));
         let terms = Vec::from_iter(ports.iter().map(u16::to_string).chain(settings.map(str::to_owned)));
-        let now = self.machine.sample.time;
-        let mut ranked = Vec::from_iter(
-            self.known_files()
-                .into_iter()
-                .map(|file| candidate(file, &mentions, &terms, now)),
-        );
-        ranked.sort_by_key(|candidate| Reverse(candidate.clue));
+        let mut ranked = rank(self.known_files(), &mentions, &terms, self.machine.sample.time);
         let section = Vec::from_iter(
             self.service
                 .container
@@ -334,7 +369,7 @@ impl ManagedService {
             .filter(|candidate| candidate.line.is_none() && !section.is_empty())
         {
             let text = fs::read_to_string(&candidate.file.path).unwrap_or_default();
-            candidate.line = find_term(&text, &section).map(|(line, _)| line);
+            candidate.section_line = find_term(&text, &section).map(|(line, _)| line);
         }
         ranked
     }
@@ -372,5 +407,49 @@ mod tests {
             assert_eq!(file.is_named(path), expected, "{path}");
         }
         assert_eq!(Mention::parse("/etc/a:b.conf:14").line, Some(14));
+    }
+
+    #[test]
+    fn a_changed_file_precedes_one_that_is_merely_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let create = |name: &str, text: &str| {
+            let path = dir.path().join(name).to_str().unwrap().to_owned();
+            fs::write(&path, text).unwrap();
+            KnownFile::new(path, FileRole::Configuration)
+        };
+        let unit = create("shop.service", "[Unit]");
+        let settings = create("shop.ini", "[redis]\nport = 6380");
+        fs::File::open(&unit.path)
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
+        let now = modified(&fs::metadata(&settings.path).unwrap());
+        let ranked = |mention: &str, terms: &[String]| {
+            rank(
+                vec![unit.clone(), settings.clone()],
+                &[Mention::parse(mention)],
+                terms,
+                now,
+            )
+        };
+        for (terms, line) in [(vec![], None), (vec!["6380".to_owned()], Some(2))] {
+            let files = ranked(&unit.path, &terms);
+            assert_eq!((&files[0].file, files[0].line), (&settings, line));
+            assert!(obvious_file(&files, |_| true).is_none());
+        }
+        let files = ranked(&format!("{}:1", unit.path), &[]);
+        assert_eq!(obvious_file(&files, |_| true).unwrap().file, unit);
+    }
+
+    #[test]
+    fn a_path_from_a_container_is_not_opened_as_root_without_a_question() {
+        let file = KnownFile {
+            named_by: Some("the container"),
+            ..KnownFile::new("/srv/missing/compose.yaml", FileRole::Definition)
+        };
+        let files = rank(vec![file], &[], &[], Timestamp::default());
+        assert_eq!(files[0].remark, "path from the container");
+        assert!(obvious_file(&files, |_| true).is_none());
+        assert!(obvious_file(&files, |_| false).is_some());
     }
 }

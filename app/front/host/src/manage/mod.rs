@@ -19,7 +19,12 @@ mod revert;
 use qd_command::{Cli, Failure};
 
 pub(crate) use self::resolve::exact_name;
-use self::{dialog::Dialog, known_files::Mention, manager::Verb, resolve::ManagedService};
+use self::{
+    dialog::{Dialog, Tone, show},
+    known_files::Mention,
+    manager::Verb,
+    resolve::ManagedService,
+};
 
 const AFTER_HELP: &str = "\
 A change shows its exact command and asks first. It uses sudo or sudoedit where rights are needed, and is recorded in \
@@ -117,6 +122,12 @@ impl qd_command::Command for ManageCommands {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         let Self::Manage(command) = self;
         let dialog = command.dialog(cli);
+        if dialog.is_in_own_pane {
+            show(
+                Tone::Note,
+                "Changes are recorded. This screen is not: it may show secrets.",
+            );
+        }
         let mut next = command.start(&dialog);
         while let Ok(Next::Edit(name, mentions)) = &next {
             next =

@@ -104,6 +104,15 @@ impl CallFinder<'_, '_> {
                 .map(|address| self.callee_at(entity, None, &Endpoint::Tcp(*address, None)));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, false)));
         }
+        for (entity, setup) in &self.input.survey.setups {
+            let own = NodeKey::Service(entity.clone());
+            let callees = setup
+                .peers
+                .iter()
+                .map(|endpoint| self.callee_at(entity, None, endpoint));
+            let servers = callees.filter(|callee| matches!(callee, NodeKey::Service(_)) && *callee != own);
+            links.extend(servers.map(|callee| Link::new(own.clone(), callee, true)));
+        }
         for (caller, callee) in containers::dependencies(self.services) {
             links.push(Link::new(
                 NodeKey::Service(caller.clone()),
@@ -120,8 +129,30 @@ impl CallFinder<'_, '_> {
                 let others = calls.filter(|call| !self.is_own_call(call));
                 links.extend(others.map(|call| self.failing_link(step, call, index)));
             }
+            self.mark_closed_port(&mut links, diagnosis, index);
         }
         links
+    }
+
+    /// Marks the calls of a problem's victims to an address on which nothing listens. Its evidence may have no call.
+    fn mark_closed_port(&self, links: &mut [Link], diagnosis: &Diagnosis, problem: usize) {
+        let cause = &diagnosis.cause;
+        let Some(endpoint) = (cause.condition.endpoint.as_ref()).filter(|_| cause.condition.rule == "no-listener")
+        else {
+            return;
+        };
+        let closed = self.callee_at(&cause.entity, None, endpoint);
+        let is_victim = |caller: &NodeKey| {
+            let mut steps = diagnosis.steps();
+            matches!(caller, NodeKey::Service(entity) if steps.any(|step| step.entity == *entity))
+        };
+        let calls = links
+            .iter_mut()
+            .filter(|link| link.callee == closed && is_victim(&link.caller));
+        for link in calls.filter(|link| link.failure.is_none()) {
+            link.failure = Some(CallFailure::Refused);
+            link.problem = Some(problem);
+        }
     }
 
     fn is_own_call(&self, call: &Call) -> bool {
@@ -176,7 +207,8 @@ impl CallFinder<'_, '_> {
         let remembered = self.profiles.iter().find(|(_, profile)| has_listened(profile));
         let entity = configured
             .map(|fact| &fact.entity)
-            .or(remembered.map(|(entity, _)| entity));
+            .or(remembered.map(|(entity, _)| entity))
+            .or_else(|| containers::server_on_host(&local, self.services));
         entity.cloned()
     }
 }

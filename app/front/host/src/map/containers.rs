@@ -7,6 +7,9 @@ use qd_host_model::Container;
 use qd_inspect::sockets::tcp_connections;
 use qd_services::{Service, Services, settings::network_namespace};
 
+/// The variables by which a program is usually given its own port.
+const PORT_VARIABLES: [&str; 5] = ["PORT", "HTTP_PORT", "LISTEN_PORT", "SERVER_PORT", "APP_PORT"];
+
 fn containers(services: &Services) -> impl Iterator<Item = (&Entity, &Container)> {
     let used = services.iter().filter(|service| service.is_used());
     used.filter_map(|service| Some((&service.entity, service.container.as_deref()?)))
@@ -55,6 +58,30 @@ pub(super) fn server_at<'a>(client: &Entity, endpoint: &Endpoint, services: &'a 
     Some(entity)
 }
 
+/// Returns whether a container is set up to listen on an address of the host.
+fn claims(container: &Container, address: SocketAddr) -> bool {
+    let port = address.port();
+    if container.networks == ["host"] {
+        let value = Container::fingerprint(&port.to_string());
+        let has_variable = PORT_VARIABLES
+            .iter()
+            .any(|name| container.variables.get(*name) == Some(&value));
+        return has_variable || container.exposed_ports.contains(&port);
+    }
+    let mut published = container.published_ports.iter().map(|(outer, _)| outer);
+    published.any(|outer| outer.port() == port && (outer.ip().is_unspecified() || outer.ip() == address.ip()))
+}
+
+/// Returns the only container that is set up to listen on a local address, whether it runs or has failed.
+pub(super) fn server_on_host<'a>(local: &Endpoint, services: &'a Services) -> Option<&'a Entity> {
+    let Endpoint::Tcp(address, None) = local else {
+        return None;
+    };
+    let mut servers = containers(services).filter(|(_, container)| claims(container, *address));
+    let (entity, _) = servers.next()?;
+    servers.next().is_none().then_some(entity)
+}
+
 /// Returns each container with each one that Compose starts before it.
 pub(super) fn dependencies(services: &Services) -> Vec<(&Entity, &Entity)> {
     let mut pairs = Vec::new();
@@ -70,4 +97,25 @@ pub(super) fn dependencies(services: &Services) -> Vec<(&Entity, &Entity)> {
         pairs.extend(servers.map(|(callee, _)| (caller, callee)));
     }
     pairs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_claims_its_published_port_or_its_own_in_the_hosts_network() {
+        let claimed =
+            |container: &Container| [80, 5432, 8100].map(|port| claims(container, ([127, 0, 0, 1], port).into()));
+        let mut container = Container::default();
+        for (name, value) in [("PORT", "80"), ("DB_PORT", "5432")] {
+            container
+                .variables
+                .insert(name.to_owned(), Container::fingerprint(value));
+        }
+        container.published_ports = vec![(([0, 0, 0, 0], 8100).into(), 80)];
+        assert_eq!(claimed(&container), [false, false, true]);
+        container.networks = vec!["host".to_owned()];
+        assert_eq!(claimed(&container), [true, false, false]);
+    }
 }

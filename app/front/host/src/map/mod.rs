@@ -29,7 +29,9 @@ use qd_map_view::{Graph, Headline, Health, ServiceMap};
 use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, companions::Companions, incident::Incident,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode,
+    companions::{Companions, Role},
+    incident::Incident,
     option,
 };
 use qd_services_view::measured;
@@ -86,6 +88,8 @@ struct MapView {
     surveyed_at: Option<Instant>,
     map: ServiceMap,
     companions: Option<Arc<Companions>>,
+    /// How often the user has asked to go to the store's pane.
+    store_visits: u32,
     /// The incidents that harm or have harmed a service of the map.
     incidents: Arc<[Incident]>,
 }
@@ -111,6 +115,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         surveyed_at: None,
         map: ServiceMap::default(),
         companions: None,
+        store_visits: 0,
         incidents: Arc::default(),
     };
     Ok(Box::new(context.pane(view, spec)?))
@@ -265,6 +270,7 @@ impl MapView {
             .panes
             .retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
         wanted.most_relevant = member.most_relevant;
+        wanted.focus_request = (self.store_visits > 0).then_some((Role::Store, self.store_visits));
         Some(wanted)
     }
 

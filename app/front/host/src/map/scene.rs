@@ -45,6 +45,7 @@ pub(super) struct Member {
     pub(super) finding: Option<Arc<Finding>>,
     /// Whether that problem's cause has ceased, and its finding only waits for the recovery to last.
     pub(super) is_recovering: bool,
+    pub(super) is_store: bool,
     /// Labels with their values, for its details.
     pub(super) fields: Vec<(&'static str, String)>,
     pub(super) panes: BTreeMap<Role, PaneSpec>,
@@ -359,6 +360,7 @@ impl<'a> SceneBuilder<'a> {
             service: Some(selection(service, profile, problem)),
             finding: problem.map(|problem| Arc::clone(problem.finding)),
             is_recovering: problem.is_some_and(|problem| self.is_recovering(problem)),
+            is_store: profile.store_options.is_some(),
             fields: super::details::fields(service, profile, self.input),
             most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
             panes,
@@ -450,7 +452,7 @@ fn selection(service: &Service, profile: &Profile, problem: Option<Problem<'_>>)
         selected = selected.with_start(main.id.start_ticks);
     }
     if let Some(Problem { finding, .. }) = problem {
-        selected = selected.with_message(format!("{}\n{}", finding.summary, finding.evidence.join("\n")));
+        selected = crate::selection::with_mention(selected, finding).with_message(&finding.summary);
     }
     selected
 }

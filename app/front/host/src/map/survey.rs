@@ -13,7 +13,10 @@ use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
 use qd_host_model::{Sample, Socket, details::SampleDetails};
 use qd_inspect::{ProcessDir, files::modified};
-use qd_services::{ContainerNames, Service, ServiceFinder, Services, bound_endpoint, select, settings::Settings};
+use qd_services::{
+    ContainerNames, Service, ServiceFinder, Services, bound_endpoint, select,
+    settings::{Settings, peer_addresses},
+};
 use rustix::fs::Access;
 
 /// How long the settings of a service that is not on the map are reused. They only tell whether it joins the map.
@@ -35,10 +38,13 @@ pub(super) struct SurveyRequest {
 pub(super) struct Setup {
     pub(super) listeners: Vec<Endpoint>,
     pub(super) upstreams: Vec<Endpoint>,
+    /// The further addresses in its files, such as a `host` with a `port`. They count only if a service is there.
+    pub(super) peers: Vec<Endpoint>,
     /// The servers to which a container was connected.
     pub(super) servers: Vec<SocketAddr>,
+    /// Its configuration, with the paths of this machine.
     pub(super) files: Vec<String>,
-    /// When one of `files` was last modified. It is unknown for a container, whose paths are not the host's.
+    /// When one of `files` was last modified.
     pub(super) edited_at: Option<Timestamp>,
     /// A directory of the service that this user may enter.
     pub(super) directory: Option<String>,
@@ -87,7 +93,8 @@ impl Survey {
             .filter(|(_, setup)| is_configured(setup))
             .map(|(entity, _)| entity);
         let declared = self.setups.get(&port.entity).and_then(|setup| setup.owner.as_ref());
-        let entities = BTreeSet::from_iter(configured.chain(declared));
+        let container = super::containers::server_on_host(&endpoint, services);
+        let entities = BTreeSet::from_iter(configured.chain(declared).chain(container));
         let mut owners = entities
             .into_iter()
             .filter_map(|entity| services.by_entity(entity))
@@ -137,18 +144,30 @@ impl Setup {
             EntityKind::Resource => Settings::default(),
             _ => service.read_settings(sample),
         };
-        let on_host = settings
-            .files
+        let is_container = service.entity.kind == EntityKind::Container;
+        let files = if is_container {
+            let mut paths = qd_service_files::configuration_paths(service, sample);
+            paths.retain(|path| Path::new(path).exists());
+            paths
+        } else {
+            settings.files.iter().map(|file| file.path.clone()).collect()
+        };
+        let edits = files
             .iter()
-            .filter(|_| service.entity.kind != EntityKind::Container);
-        let edits = on_host.filter_map(|file| Some(modified(&std::fs::metadata(&file.path).ok()?)));
+            .filter_map(|path| Some(modified(&std::fs::metadata(path).ok()?)));
+        // A packaged server's files have the addresses of much that it never calls, and a container has its own loopback.
+        let is_application = !is_container && !service.program().is_some_and(qd_catalog::Program::is_service);
+        let texts = settings.files.iter().filter(|_| is_application);
         Self {
             edited_at: edits.max(),
+            peers: texts
+                .flat_map(|file| peer_addresses(&file.text, service.name()))
+                .collect(),
             servers: Vec::from_iter(super::containers::read_servers(service)),
             owner: hidden_listener(service)
                 .and_then(|listener| ServiceFinder::new(sample).read_server_at(&bound_endpoint(listener), |_| None)),
             directory: directory(service, &settings),
-            files: settings.files.into_iter().map(|file| file.path).collect(),
+            files,
             listeners: settings.listeners,
             upstreams: settings.upstreams,
             read_at: Instant::now(),
@@ -164,10 +183,11 @@ fn hidden_listener(service: &Service) -> Option<&Socket> {
         .filter(|_| service.entity.kind == EntityKind::Resource && service.processes.is_empty())
 }
 
-/// Returns its working directory, or else that of its configuration or data. A container's paths are not the host's.
+/// Returns its working directory, or else that of its configuration or data. For a container, it is that of its Compose project.
 fn directory(service: &Service, settings: &Settings) -> Option<String> {
     if service.entity.kind == EntityKind::Container {
-        return None;
+        let project = service.container.as_ref()?.project_directory.clone();
+        return project.filter(|path| rustix::fs::access(path.as_str(), Access::EXEC_OK).is_ok());
     }
     let working = service.main().and_then(|main| ProcessDir::new(main.id.pid).cwd());
     let is_unit_file = |path: &&String| settings.launches.iter().any(|launch| launch.unit_files.contains(path));

@@ -8,7 +8,11 @@ use qd_kit::{
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_map_view::{Direction, ServiceMap};
-use qd_pane::{SessionHooks, companions::Companions, incident::Incident};
+use qd_pane::{
+    SessionHooks,
+    companions::{Companions, Role},
+    incident::Incident,
+};
 use qd_tty::{InputEvent, Rect};
 
 use super::{Context, MapView};
@@ -20,6 +24,7 @@ pub(super) enum Action {
     Move(Direction),
     ShowDetails,
     OpenTab,
+    GoToStore,
 }
 
 impl View for MapView {
@@ -47,7 +52,13 @@ impl View for MapView {
         } else {
             ("show its details", "details")
         };
-        let details = ActionSpec::new("Enter, d", label, Action::ShowDetails).hint(hint);
+        let has_store = (self.companions.as_ref()).is_some_and(|wanted| wanted.panes.contains_key(&Role::Store));
+        let is_store = has_store && member.is_some_and(|member| member.is_store);
+        let (details_keys, store_keys) = if is_store { ("d", "Enter, W") } else { ("Enter, d", "W") };
+        let details = ActionSpec::new(details_keys, label, Action::ShowDetails).hint(hint);
+        let store = ActionSpec::new(store_keys, "go to the store's pane", Action::GoToStore)
+            .hint("store")
+            .require(has_store, "it uses no store that qd knows");
         let moves = ServiceMap::actions().into_iter().map(|spec| spec.map(Action::Move));
         let is_centre = self
             .map
@@ -60,7 +71,7 @@ impl View for MapView {
                 member.is_some_and(|member| member.service.is_some()),
                 "it is no service",
             );
-        let all = [details].into_iter().chain(moves).chain([centre]);
+        let all = [details, store].into_iter().chain(moves).chain([centre]);
         all.map(|spec| spec.require(member.is_some(), "the map is empty"))
             .collect()
     }
@@ -68,6 +79,10 @@ impl View for MapView {
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
             Action::Move(direction) => self.map.step(direction),
+            Action::GoToStore => {
+                self.store_visits += 1;
+                self.update_companions(cx);
+            }
             Action::OpenTab => {
                 let service = self.selected().and_then(|member| member.service.as_ref());
                 cx.run_service_verb(ServiceVerb::OpenTab, service.ok_or("no service is selected")?)?;

@@ -132,7 +132,11 @@ fn other_container(id: Option<&str>, state: &HostState) -> Option<String> {
 fn service_name(process: &Arc<Process>, state: &HostState) -> String {
     let entity = ServiceFinder::new(&state.sample).entity_of(process);
     if entity.kind == EntityKind::Container {
-        return process.info.name.clone();
+        let name = process
+            .info
+            .container_id()
+            .and_then(crate::files::FileWatch::container_name);
+        return name.unwrap_or_else(|| process.info.name.clone());
     }
     display_name(&entity, Some(process)).to_owned()
 }
@@ -171,9 +175,7 @@ fn item_query(item: &Item, state: &Arc<HostState>, origin: Option<&FindingOrigin
         query.container = query.container.or(other_container(container, state));
         if let Some(name) = origin.and_then(|origin| origin.container.as_ref()) {
             query.container.get_or_insert_with(|| name.clone());
-            if process.is_none() {
-                query.name.clone_from(name);
-            }
+            query.name.clone_from(name);
         }
         query.unit = finding.unit.clone().or(query.unit).or_else(|| origin?.unit.clone());
         if query.name.is_empty() {

@@ -126,7 +126,11 @@ impl HostView {
     /// Returns all services, without the peers that only their connections show. It is built once for each snapshot.
     pub(super) fn all_services(&self, state: &Arc<HostState>) -> &Table {
         self.services.get_or_init(|| {
-            let services = self.facts.service_finder(&state.sample).list();
+            let services = self
+                .facts
+                .service_finder(&state.sample)
+                .with_container_names(crate::files::FileWatch::container_name)
+                .list();
             Table::from_services(services, state, &Query::default())
         })
     }

@@ -77,7 +77,10 @@ impl HostView {
     }
 
     fn item_service(&self, item: &Item, state: &Arc<HostState>) -> Option<SelectedService> {
-        let finder = self.facts.service_finder(&state.sample);
+        let finder = self
+            .facts
+            .service_finder(&state.sample)
+            .with_container_names(crate::files::FileWatch::container_name);
         let of_process = || from_process(process_of(item, state)?, &finder, state);
         match item {
             Item::Finding(finding) => self.finding_service(finding, &finder).or_else(of_process),

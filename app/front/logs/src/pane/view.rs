@@ -257,7 +257,8 @@ impl View for LogView {
         }
         // A pane's name replaces its title, so the status shows an interruption too.
         if let Some(state) = self.follow_summary().filter(|state| state != "following") {
-            parts.extend(state.split(':').next().map(str::to_owned));
+            parts[0].push_str(if entries.total == 1 { " entry" } else { " entries" });
+            parts.extend(state.split(':').next().map(|state| format!("\u{b7} {state}")));
             if self.nav.is_following {
                 return parts.join(" ");
             }

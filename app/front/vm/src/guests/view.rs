@@ -83,6 +83,7 @@ pub(crate) fn guest_service(id: &str, name: &str) -> SelectedService {
     let verbs = [
         ServiceVerb::Files,
         ServiceVerb::Edit,
+        ServiceVerb::Revert,
         ServiceVerb::Test,
         ServiceVerb::Reload,
     ];

@@ -46,6 +46,17 @@ struct RunningWatch {
 /// The latest watch of each service. A thread ends when its own is no longer listed.
 static WATCHES: Mutex<Vec<Arc<RunningWatch>>> = Mutex::new(Vec::new());
 
+/// Returns whether a pane's change gets a watch of its own, in place of a running one.
+fn needs_new_watch(verb: &str, is_watched: bool, has_problems: impl FnOnce() -> bool) -> bool {
+    match verb {
+        "restart" | "start" => true,
+        // The running watch sees the effect of a write too, and has the failures from before the repair.
+        "write" | "delete" if is_watched => false,
+        // Nobody waits for the effect of a change to a healthy service.
+        _ => has_problems(),
+    }
+}
+
 fn start(record: &Record, outlet: &Arc<Outlet>) {
     let field = |name: &str| record.get(name).map(ToString::to_string);
     let Some((name, verb)) = field("service").zip(field("verb")) else {
@@ -60,11 +71,14 @@ fn start(record: &Record, outlet: &Arc<Outlet>) {
         return;
     }
     let mut watches = WATCHES.lock();
-    watches.retain(|watch| watch.name != name);
-    // Nobody waits for the effect of an ordinary write to a healthy store.
+    let is_watched = watches.iter().any(|watch| watch.name == name);
     let has_problems = || feed::latest().is_some_and(|last| crate::cli::session::has_problems(&last.update.state));
-    let is_wanted = is_from_command || matches!(verb.as_str(), "restart" | "start") || has_problems();
-    if !is_wanted || ENDING_VERBS.contains(&verb.as_str()) {
+    let is_ending = ENDING_VERBS.contains(&verb.as_str());
+    if !is_ending && !is_from_command && !needs_new_watch(&verb, is_watched, has_problems) {
+        return;
+    }
+    watches.retain(|watch| watch.name != name);
+    if is_ending {
         return;
     } else if watches.len() >= MAX_WATCHES {
         watches.remove(0);
@@ -174,4 +188,18 @@ pub(super) fn follow(name: &str, changed_at: Timestamp) -> Option<impl Iterator<
     writeln!(stream, "{}", serde_json::json!([name, changed_at.0])).ok()?;
     let lines = BufReader::new(stream).lines();
     Some(lines.map_while(|line| serde_json::from_str(&line.ok()?).ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_leaves_a_running_watch_alone() {
+        assert!(!needs_new_watch("write", true, || true));
+        assert!(!needs_new_watch("configure", true, || false));
+        assert!(needs_new_watch("write", false, || true));
+        assert!(needs_new_watch("configure", true, || true));
+        assert!(needs_new_watch("restart", true, || false));
+    }
 }
