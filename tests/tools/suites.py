@@ -39,7 +39,7 @@ DAEMONS = (*REGISTRY, "podman", "dockerd", "docker", "runc", "tmux")
 CLUSTER = ("etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager", "kubectl", "openssl", "tmux")
 # Names that tests/run installs so that no Rust test is skipped, whichever suites run.
 RUST_TESTS_NEED = ("c++", "c++filt", "clang", "emacs", "emulator", "etcd", "etcdctl", "ip", "iptables", "mc", "node", "npm", "perf", "ping",
-                   "rg", "ruff", "ssh", "typescript", "zellij")
+                   "redis-server", "rg", "ruff", "ssh", "typescript", "zellij")
 
 
 def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, needs_oci_runtime: bool = False) -> Suite:
