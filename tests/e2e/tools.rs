@@ -192,9 +192,9 @@ fn the_demo_leads_from_failing_checkouts_to_the_recovery_and_its_write_up() {
     term.wait_text("recovered: 0 of");
     term.wait_text("✓ shop serves its requests");
     term.leader("R");
-    term.wait_text("**Cause:** `qd-kv");
+    term.wait_text("Cause: qd-kv");
     term.send("\x1b");
-    term.wait_gone("**Cause:**");
+    term.wait_gone("Cause: qd-kv");
     term.leader("1");
     term.wait_text("describes the demo");
     term.line("exit");

@@ -140,7 +140,7 @@ def tour() -> None:
         terminal.wait(OUTAGE)
         time.sleep(10)
         screens["finding"] = capture(terminal)
-        press(terminal, "Enter", shows="no region has a leader|cannot save cart \\d+ in the store at")
+        press(terminal, "d", shows="no region has a leader|cannot save cart \\d+ in the store at")
         press(terminal, "Escape", LEADER, shows="INCIDENT")
         screens["menu"] = capture(terminal)
         press(terminal, "Down", shows="Only POST /checkout fails")

@@ -321,3 +321,14 @@ fn a_second_tab_for_a_subject_leads_to_the_first() {
     tab.tabs.follow(TabId(2), &leaders, &mut tab.model, &tab.usage, tab.now);
     assert_eq!((tab.model.tabs().len(), tab.model.focused()), (1, Some(LEADER)));
 }
+
+#[test]
+fn a_request_for_the_focus_moves_it_once() {
+    let mut tab = Fixture::new(80, 24, &[Role::Store, Logs]);
+    Arc::make_mut(&mut tab.request).focus_request = Some((Role::Store, 1));
+    tab.settle();
+    assert_eq!(tab.model.focused(), Some(tab.id("store shop")));
+    tab.model.apply(&Action::FocusPane(LEADER).into()).unwrap();
+    tab.settle();
+    assert_eq!(tab.model.focused(), Some(LEADER));
+}
