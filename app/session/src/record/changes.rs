@@ -31,7 +31,7 @@ impl Records {
             // A line in a log can have the same fields.
             } else if record.source().as_str() == SESSION {
                 let service = record.get("service").map(ToString::to_string).unwrap_or_default();
-                let text = escape_line(&format!("{service}: {}", record.body()));
+                let text = escape_line(&format!("{}: {}", service.trim_end_matches(".service"), record.body()));
                 if has_value(&record, "outcome", "recovered") {
                     let keys = keys_or_command(settings.keymap(), Extension::Report.name());
                     clients.notify(Level::Info, &format!("{text} ({keys}: write-up)"), chrome);

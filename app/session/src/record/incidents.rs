@@ -137,6 +137,7 @@ impl Records {
         }
         if changes.iter().any(|(transition, _)| *transition == Transition::Began) {
             state.visited = None;
+            chrome.set_recovery_notice(None);
             if state.admit_bell(now) {
                 clients.ring_bell();
             }

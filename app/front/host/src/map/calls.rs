@@ -7,6 +7,9 @@ use qd_services::{Peer, Service, ServiceFinder, Services};
 
 use super::{containers, profile::Profile, tracker::Input};
 
+/// The start of the rules about a store's state, such as `store-full`.
+pub(super) const STORE_RULE_PREFIX: &str = "store-";
+
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeKey {
@@ -129,28 +132,32 @@ impl CallFinder<'_, '_> {
                 let others = calls.filter(|call| !self.is_own_call(call));
                 links.extend(others.map(|call| self.failing_link(step, call, index)));
             }
-            self.mark_closed_port(&mut links, diagnosis, index);
+            self.mark_calls_to_cause(&mut links, diagnosis, index);
         }
         links
     }
 
-    /// Marks the calls of a problem's victims to an address on which nothing listens. Its evidence may have no call.
-    fn mark_closed_port(&self, links: &mut [Link], diagnosis: &Diagnosis, problem: usize) {
+    /// Marks the calls of a problem's victims to a closed port or a failing store. Its evidence may have no call.
+    fn mark_calls_to_cause(&self, links: &mut [Link], diagnosis: &Diagnosis, problem: usize) {
         let cause = &diagnosis.cause;
-        let Some(endpoint) = (cause.condition.endpoint.as_ref()).filter(|_| cause.condition.rule == "no-listener")
-        else {
+        let failure = match cause.condition.rule.as_str() {
+            "no-listener" => CallFailure::Refused,
+            rule if rule.starts_with(STORE_RULE_PREFIX) => CallFailure::Inferred,
+            _ => return,
+        };
+        let Some(endpoint) = &cause.condition.endpoint else {
             return;
         };
-        let closed = self.callee_at(&cause.entity, None, endpoint);
+        let server = self.callee_at(&cause.entity, None, endpoint);
         let is_victim = |caller: &NodeKey| {
             let mut steps = diagnosis.steps();
             matches!(caller, NodeKey::Service(entity) if steps.any(|step| step.entity == *entity))
         };
         let calls = links
             .iter_mut()
-            .filter(|link| link.callee == closed && is_victim(&link.caller));
+            .filter(|link| link.callee == server && is_victim(&link.caller));
         for link in calls.filter(|link| link.failure.is_none()) {
-            link.failure = Some(CallFailure::Refused);
+            link.failure = Some(failure);
             link.problem = Some(problem);
         }
     }

@@ -5,16 +5,16 @@ use std::{
     sync::Arc,
 };
 
-use qd_diagnosis::{CallFailure, Diagnosis, Entity, EntityKind, Requests};
+use qd_diagnosis::{CallFailure, Diagnosis, Endpoint, Entity, EntityKind, Requests, Step};
 use qd_host_model::Finding;
 use qd_kit::{service::ServiceRef, verbs::SelectedService};
 use qd_map_view::{Edge, Graph, Health, Node};
 use qd_mux::PaneSpec;
 use qd_pane::companions::Role;
-use qd_services::{Service, Services};
+use qd_services::{Service, Services, bound_endpoint};
 
 use super::{
-    calls::{Link, NodeKey},
+    calls::{Link, NodeKey, STORE_RULE_PREFIX},
     panes,
     profile::Profile,
     survey::SurveyRequest,
@@ -39,7 +39,7 @@ pub(super) struct Problem<'a> {
 /// Everything about a node that the map does not draw.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member {
-    /// The target of the verbs. Visitors and addresses have none.
+    /// The target of the verbs. An address that fails has that of its caller; other addresses and visitors have none.
     pub(super) service: Option<SelectedService>,
     /// The worst problem in which it has a part.
     pub(super) finding: Option<Arc<Finding>>,
@@ -102,6 +102,7 @@ impl<'a> SceneBuilder<'a> {
             if let Some(service) = services.iter_mut().find(|service| Some(&service.entity) == owner) {
                 service.listeners.extend_from_slice(&port.listeners);
                 service.servers.extend_from_slice(&port.servers);
+                service.problem = service.problem.take().or_else(|| store_fault(port, problems));
             }
         }
         Self {
@@ -186,6 +187,8 @@ impl<'a> SceneBuilder<'a> {
             if !is_service {
                 member.panes = nearest.panes;
                 member.most_relevant = nearest.most_relevant;
+                // A wrong address is repaired in its caller's configuration.
+                member.service = nearest.service.filter(|_| self.failing_call_to(key).is_some());
             } else if let Some(requests) = nearest.panes.remove(&Role::Requests) {
                 member.panes.entry(Role::Requests).or_insert(requests);
             }
@@ -409,6 +412,16 @@ fn service_for(entity: &Entity, on_map: &[&Entity], all: &Services) -> Service {
         service.problem = all.iter().filter(is_earlier_run).find_map(|run| run.problem.clone());
     }
     service
+}
+
+/// Returns the cause of a problem that a store pane has found at a port whose owner is hidden.
+fn store_fault(port: &Service, problems: &[Problem<'_>]) -> Option<Step> {
+    let is_own = |endpoint: &Endpoint| port.listeners.iter().any(|own| bound_endpoint(own).accepts(endpoint));
+    let causes = problems.iter().map(|problem| &problem.diagnosis.cause);
+    let mut of_stores = causes.filter(|cause| cause.condition.rule.starts_with(STORE_RULE_PREFIX));
+    of_stores
+        .find(|cause| cause.condition.endpoint.as_ref().is_some_and(is_own))
+        .cloned()
 }
 
 fn mark_recovering(node: &mut Node) {

@@ -258,7 +258,10 @@ impl View for LogView {
         // A pane's name replaces its title, so the status shows an interruption too.
         if let Some(state) = self.follow_summary().filter(|state| state != "following") {
             parts[0].push_str(if entries.total == 1 { " entry" } else { " entries" });
-            parts.extend(state.split(':').next().map(|state| format!("\u{b7} {state}")));
+            parts.push(match state.split(':').next().unwrap_or_default() {
+                "waiting" => "\u{b7} waiting for more".to_owned(),
+                other => format!("\u{b7} {other}"),
+            });
             if self.nav.is_following {
                 return parts.join(" ");
             }
