@@ -51,6 +51,20 @@ fn each_group_has_a_filter_for_its_entries() {
 }
 
 #[test]
+fn new_pattern_and_its_exception_share_a_row() {
+    let house = House::new().env("TZ", "UTC");
+    house.file(
+        "app.log",
+        "2026-05-01 08:00:00,000 INFO ready\n2026-05-01 09:00:00,000 ERROR cannot pay\n\
+         Traceback (most recent call last):\n  File \"/srv/shop.py\", line 1, in pay\nKeyError: 'coupon'\n",
+    );
+    let text = house.ok(&["logs", "patterns", "app.log", "--changed", "--json"]);
+    let row: Value = serde_json::from_str(&text).expect("one row");
+    assert_eq!(row["pattern"], "cannot pay");
+    assert!(row["exception"].as_str().is_some_and(|text| text.contains("KeyError")));
+}
+
+#[test]
 fn exceptions_in_fields_are_parsed() {
     let house = House::new();
     let cases = [

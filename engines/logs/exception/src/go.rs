@@ -40,6 +40,13 @@ fn parse_header(text: &str) -> Option<Throwable> {
     (is_signal || kind == "fatal error").then(|| Throwable::new(kind, message))
 }
 
+/// Parses the lines before the frames of Gin's recovery. The last one is the panic's value.
+fn parse_recovery(before: &[Line<'_>]) -> Option<Throwable> {
+    let heading = before.iter().position(|line| line.text.ends_with("panic recovered:"))?;
+    let value = before[heading + 1..].iter().rfind(|line| !line.text.is_empty());
+    Some(Throwable::new("panic", value.map_or("", |line| line.text)))
+}
+
 /// Parses the first goroutine, which is the one that failed.
 pub(crate) fn parse(lines: &[Line<'_>], is_library: LibraryTest<'_>) -> Option<Throwable> {
     let first = lines.iter().position(|line| parse_position(line.text).is_some())?;
@@ -55,6 +62,7 @@ pub(crate) fn parse(lines: &[Line<'_>], is_library: LibraryTest<'_>) -> Option<T
     let mut link = before
         .iter()
         .find_map(|line| parse_header(line.text))
+        .or_else(|| parse_recovery(before))
         .unwrap_or_else(|| {
             let runtime_error = before
                 .iter()

@@ -32,6 +32,15 @@ fn type_root_cause_and_top_frame_are_found() {
 }
 
 #[test]
+fn panic_that_gin_recovered_has_its_type_and_value() {
+    let trace = "[Recovery] 2027/01/02 - 10:00:01 panic recovered:\nGET /pay HTTP/1.1\nHost: shop\n\n\
+        no stock\n/srv/main.go:14 (0x7a1b2c)\n\tpay: panic(err)";
+    let exception = parse(trace).unwrap();
+    let panic = exception.outermost();
+    assert_eq!((&*panic.kind, &*panic.message), ("panic", "no stock"));
+}
+
+#[test]
 fn prefixes_and_escaped_line_breaks_do_not_change_the_group() {
     for (_, trace) in samples() {
         let prefixed = String::from_iter(trace.lines().flat_map(|line| ["web-1  | ", line, "\n"]));

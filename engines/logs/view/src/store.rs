@@ -123,11 +123,16 @@ impl Input {
     }
 }
 
-/// Returns whether an export consists of whole lines, to which its writer may append more.
+/// Returns whether an export consists of lines, to which its writer may append more.
 fn is_appendable(file: &File, head: &[u8], len: u64) -> bool {
     let mut last = [0];
     let ends_line = file.read_at(&mut last, len.saturating_sub(1)).is_ok() && last == *b"\n";
-    ends_line && matches!(head, [b'{', b'"', ..] | [b'0'..=b'9', ..])
+    match head {
+        // A writer with a buffer may be in the middle of a later line.
+        [b'{', b'"', ..] => ends_line || head.contains(&b'\n'),
+        [b'0'..=b'9', ..] => ends_line,
+        _ => false,
+    }
 }
 
 fn modified(meta: &std::fs::Metadata) -> i64 {

@@ -19,6 +19,9 @@ use super::{
 };
 use crate::new_since::{NO_DEPLOYMENT, NewSince};
 
+/// The number of words of a pattern's example that are looked for in an exception's example.
+const COMPARED_WORDS: usize = 8;
+
 /// Parses `--new-since`: a time, `deploy`, or the path of a release.
 pub(super) fn parse_new_since(text: Option<&str>) -> Result<NewSince, Failure> {
     let Some(text) = text else {
@@ -107,9 +110,10 @@ pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
         let errors = errors.report(report.since);
         report.ungrouped = report.ungrouped.max(errors.ungrouped);
         let is_changed_exception = |group: &PatternSummary| group.exception.is_some() && group.change.is_some();
-        report
-            .patterns
-            .extend(errors.patterns.into_iter().filter(is_changed_exception));
+        add_exceptions(
+            &mut report.patterns,
+            errors.patterns.into_iter().filter(is_changed_exception),
+        );
         report.patterns.sort_by_key(|pattern| Reverse(pattern.count));
     }
     let shown = report
@@ -139,7 +143,33 @@ pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
     )
 }
 
+/// Adds groups of exceptions. One that has exactly the entries of a changed pattern shares that pattern's row.
+fn add_exceptions(patterns: &mut Vec<PatternSummary>, groups: impl Iterator<Item = PatternSummary>) {
+    let extent = |summary: &PatternSummary| (summary.count, summary.first, summary.last, summary.level);
+    for group in groups {
+        // Two errors of the same second have the same extent, so the message's start is compared too.
+        let is_in_group = |message: &str| {
+            message
+                .split(' ')
+                .take(COMPARED_WORDS)
+                .all(|word| group.example.contains(word))
+        };
+        let same_entries = patterns.iter_mut().find(|pattern| {
+            let is_free = pattern.change.is_some() && pattern.exception.is_none();
+            is_free && extent(pattern) == extent(&group) && is_in_group(&pattern.example)
+        });
+        match same_entries {
+            Some(pattern) => pattern.exception = group.exception,
+            None => patterns.push(group),
+        }
+    }
+}
+
 fn cells(pattern: &PatternSummary, now: &TimeContext) -> Vec<String> {
+    let text = match pattern.exception.as_ref().map(ToString::to_string) {
+        Some(exception) if exception != pattern.template => format!("{} [{exception}]", pattern.template),
+        _ => pattern.template.clone(),
+    };
     vec![
         pattern.count.to_string(),
         pattern.level.map_or("-", |level| level.name()).to_owned(),
@@ -147,7 +177,7 @@ fn cells(pattern: &PatternSummary, now: &TimeContext) -> Vec<String> {
         pattern.change.map_or("-", Change::as_str).to_owned(),
         time_cell(pattern.first, now),
         time_cell(pattern.last, now),
-        plain(&pattern.template),
+        plain(&text),
     ]
 }
 
@@ -163,5 +193,6 @@ fn to_json(pattern: &PatternSummary, since: Option<Timestamp>) -> serde_json::Va
         "since": since.map(|at| at.to_string()),
         "example": pattern.example,
         "filter": pattern.filter,
+        "exception": pattern.exception.as_ref().map(ToString::to_string),
     })
 }

@@ -105,6 +105,7 @@ impl Filters {
         };
         let groups = match &query.output {
             LogOutput::Counts(names) => names.as_slice(),
+            LogOutput::Stats(stats) => stats.by.as_slice(),
             _ => &[],
         };
         let mut filters = Self {
@@ -190,6 +191,19 @@ impl Filters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn statistics_by_a_derived_field_are_extended() {
+        for (field, is_extended) in [("route", true), ("client", true), ("status", false)] {
+            let mut stats = qd_logs_stats::StatsQuery::default();
+            stats.by.push(field.to_owned());
+            let query = LogQuery {
+                output: LogOutput::Stats(stats),
+                ..LogQuery::default()
+            };
+            assert_eq!(Filters::new(&query).unwrap().is_extended, is_extended, "{field}");
+        }
+    }
 
     #[test]
     fn queries_that_older_collectors_misread_are_extended() {

@@ -255,6 +255,7 @@ fn located_headline(file: &[u8], after: &[u8]) -> Option<Headline> {
 /// Whether a line that has the shape `WORD WORD: …`, like a host and a program in syslog, is a part of a crash.
 pub(super) fn is_part(line: &[u8]) -> bool {
     line.starts_with(b"Caused by:")
+        || line.starts_with(b"Next ") && contains(line, ".php:")
         || matches!(
             line,
             b"stack backtrace:" | b"Stack trace:" | b"Require stack:" | b"runtime stack:"

@@ -1,5 +1,6 @@
 //! Converts one record into a line that the JSON format reads.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use qd_core::Timestamp;
@@ -133,6 +134,37 @@ fn set_message(record: &mut Object, text: String) {
     record.prepend("message", Json::Text(text));
 }
 
+fn write_line(record: &Object, out: &mut Vec<u8>) {
+    if !record.0.is_empty() {
+        record.write(out);
+        out.push(b'\n');
+    }
+}
+
+/// Gives a converted record all members of the original again, under their own names.
+fn restore_members(record: &mut Object, original: Object) {
+    // In a filter, these names mean the file and its format unless the line itself has them.
+    let hides_builtin = |name: &str| matches!(name, "source" | "format") && original.get(name).is_none();
+    record.0.retain(|(name, _)| !hides_builtin(name));
+    let mut originals = HashMap::<_, _>::from_iter(original.0.iter().map(|(name, value)| (name.as_str(), value)));
+    let mut displaced = Vec::new();
+    for (name, value) in &mut record.0 {
+        // `set_level` has already kept a level that it replaced.
+        if let Some(logged) = originals.remove(name.as_str())
+            && logged != &*value
+            && name != "level"
+        {
+            let converted = std::mem::replace(value, logged.clone());
+            displaced.push((format!("{MESSAGE_PREFIX}.{name}"), converted));
+        }
+    }
+    let removed = original
+        .0
+        .iter()
+        .filter(|(name, _)| originals.contains_key(name.as_str()));
+    record.0.extend(displaced.into_iter().chain(removed.cloned()));
+}
+
 impl RecordConverter {
     pub(super) fn new(settings: SourceSettings) -> Self {
         RecordConverter {
@@ -153,7 +185,21 @@ impl RecordConverter {
     }
 
     /// Appends the line for a record, unless it is empty. `context` has the fields of its envelope.
-    pub(super) fn write(&mut self, mut record: Object, context: &Object, out: &mut Vec<u8>) {
+    pub(super) fn write(&mut self, record: Object, context: &Object, out: &mut Vec<u8>) {
+        write_line(&self.normalize(record, context), out);
+    }
+
+    /// Appends the line for a record that was a JSON line. It only gains members, so their logged names stay valid.
+    pub(super) fn write_extended(&mut self, original: Object, out: &mut Vec<u8>) {
+        let mut record = self.normalize(original.clone(), &Object::default());
+        if !record.0.is_empty() {
+            restore_members(&mut record, original);
+        }
+        write_line(&record, out);
+    }
+
+    /// Returns a record with its time, level and message where the JSON format reads them.
+    fn normalize(&mut self, mut record: Object, context: &Object) -> Object {
         let layout = CATALOG.layout_of(&record);
         if layout.is_none_or(|layout| layout.handling != Handling::Verbatim) {
             let level = self.unwrap(&mut record, context, 0);
@@ -167,10 +213,7 @@ impl RecordConverter {
                 set_level(&mut record, level);
             }
         }
-        if !record.0.is_empty() {
-            record.write(out);
-            out.push(b'\n');
-        }
+        record
     }
 
     /// Flattens a record, adds the fields of its message, and returns its level.

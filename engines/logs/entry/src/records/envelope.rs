@@ -33,6 +33,12 @@ fn is_timed(object: &Object) -> bool {
     is_record(object) || roles::unusual_time(object).is_some()
 }
 
+/// Returns whether an object contains an array of records with messages.
+pub(super) fn has_entries(object: &Object) -> bool {
+    let is_entry = |record: &Object| CATALOG.layout_of(record).is_some() || is_timed(record) && has_message(record);
+    search(object, 0, &is_entry).is_some()
+}
+
 fn is_paging(name: &str) -> bool {
     let name = name.to_lowercase();
     CATALOG.names.paging.iter().any(|part| name.contains(part))
@@ -168,6 +174,8 @@ impl Route {
 /// A writer of the records in a sequence of documents.
 pub(super) struct DocumentWriter {
     converter: RecordConverter,
+    /// Whether the input has one document a line.
+    is_json_lines: bool,
     /// The route of the unfinished document, once some of its records have been written.
     route: Option<Route>,
     /// The member by which a response has first reported that it is incomplete.
@@ -224,9 +232,10 @@ fn outline(open: &[Frame]) -> Option<Json> {
 }
 
 impl DocumentWriter {
-    pub(super) fn new(converter: RecordConverter) -> Self {
+    pub(super) fn new(converter: RecordConverter, is_json_lines: bool) -> Self {
         DocumentWriter {
             converter,
+            is_json_lines,
             route: None,
             partial: None,
         }
@@ -236,7 +245,12 @@ impl DocumentWriter {
     pub(super) fn write(&mut self, document: Json, out: &mut Vec<u8>) {
         let route = self.route.take().or_else(|| Route::find(document.as_object()?));
         let Some(route) = route else {
-            return self.write_record(document, &Object::default(), &[], out);
+            return match document {
+                Json::Object(record) if self.is_json_lines && CATALOG.layout_of(&record).is_some() => {
+                    self.converter.write_extended(record, out);
+                }
+                other => self.write_record(other, &Object::default(), &[], out),
+            };
         };
         let is_set = |path: &&String| {
             document

@@ -22,7 +22,7 @@ pub(crate) use convert::combined_level;
 use cursor::Cursor;
 use envelope::{DocumentWriter, Route};
 use parser::{Event, Parser, SyntaxError};
-use value::Json;
+use value::{Json, Object};
 
 use crate::decode::HEAD_BYTES;
 use crate::settings::SourceSettings;
@@ -58,13 +58,27 @@ fn without_comments(mut head: &[u8]) -> &[u8] {
     head
 }
 
+/// Returns whether an object only wraps entries. One with a list of dated items, such as an order, does not.
+fn is_unknown_envelope(object: &Object) -> bool {
+    let is_entry = roles::usual_time(object).is_some() || envelope::has_message(object);
+    !is_entry && envelope::has_entries(object) && Route::find(object).is_some()
+}
+
+/// Returns whether input starts with an object whose first member is on the same line.
+fn starts_json_line(head: &[u8]) -> bool {
+    matches!(
+        without_mark(head).trim_ascii_start(),
+        [b'{', b'"', ..] | [b'{', b' ', b'"', ..]
+    )
+}
+
 /// Returns whether a document on one line is an envelope or a store's record, and not an ordinary entry.
 fn is_wrapped(document: &Json) -> bool {
     document.as_object().is_some_and(|object| {
         let layout = CATALOG.layout_of(object);
         layout.is_some_and(|layout| layout.handling == Handling::Always)
             || Route::known(object).is_some()
-            || roles::usual_time(object).is_none() && !envelope::has_message(object) && Route::find(object).is_some()
+            || is_unknown_envelope(object)
     })
 }
 
@@ -203,7 +217,8 @@ impl<R: Read> RecordReader<R> {
         let mut input = without_mark(&self.head).chain(self.input.by_ref().take(limit));
         let (mut cursor, mut converter) = (Cursor::new(&mut input, output), RecordConverter::new(settings));
         if self.layout == Layout::Json {
-            cursor = convert_json(Parser::new(cursor), DocumentWriter::new(converter), report);
+            let writer = DocumentWriter::new(converter, starts_json_line(&self.head));
+            cursor = convert_json(Parser::new(cursor), writer, report);
         } else {
             lines::convert(&mut cursor, &mut converter);
         }

@@ -62,6 +62,25 @@ fn every_example_of_the_catalogue_is_read() {
 }
 
 #[test]
+fn json_lines_of_a_store_keep_all_their_members() {
+    let catalog: serde_json::Value = serde_json::from_str(include_str!("exports.json")).unwrap();
+    let layouts = catalog["records"].as_array().unwrap().iter();
+    for layout in layouts.filter(|layout| layout["handling"] == "always") {
+        let line = format!("{}\n", layout["example"]);
+        check_example(&line);
+        let converted: serde_json::Value = serde_json::from_str(&convert(line.as_bytes()).0).unwrap();
+        for (name, value) in layout["example"].as_object().unwrap() {
+            assert_eq!(&converted[name], value, "{line}");
+        }
+    }
+    let event = r#"{"timestamp":1798884000000,"message":"{\"message\":\"a\",\"source\":\"b\"}","ingestionTime":1}"#;
+    let converted: serde_json::Value = serde_json::from_str(&convert(event.as_bytes()).0).unwrap();
+    assert_eq!(converted["message"], r#"{"message":"a","source":"b"}"#);
+    assert_eq!(converted["text.message"], "a");
+    assert_eq!(converted.get("source"), None);
+}
+
+#[test]
 fn ordinary_logs_are_copied_unchanged() {
     for text in [
         "[INFO] started\n",
@@ -76,6 +95,8 @@ fn ordinary_logs_are_copied_unchanged() {
         "{\"time\":\"2027-01-02T10:00:00Z\", \"events\":[{\"timestamp\":1798884000,\"message\":\"a\"}]}\n",
         "{\"msg\":\"{\\\"level\\\":\\\"error\\\"}\", \"data\":[]}\n",
         "2027-01-02T10:00:00Z {\"msg\":\"a\"}\n",
+        "{\"order\":7,\"history\":[{\"time\":\"2027-01-02T10:00:00Z\",\"state\":\"paid\"}]}\n",
+        "{\"timestamp\":\"2027-01-02T10:00:00Z\", \"gl2_message_id\":\"a\", \"level\":3, \"message\":\"a\"}\n",
     ] {
         assert!(!is_needed(text.as_bytes()), "{text}");
         assert_eq!(convert(text.as_bytes()), (text.to_owned(), String::new()));
