@@ -28,6 +28,8 @@ const MAX_FINDINGS_PER_INCIDENT: usize = 64;
 const MAX_CHANGES_PER_INCIDENT: usize = 16;
 /// A service that has worked for this long after its harm was repaired. A quicker failure may be due to that repair.
 const MIN_HEALTHY_TIME: Duration = Duration::from_secs(30);
+/// A cause can lose its effects this long before they end, since errors stay a finding after their repair.
+const EFFECT_LINGER: Duration = Duration::from_secs(15);
 const MAX_PAST_HARMS: usize = 256;
 /// Without vowels and digits, an ID spells no word and matches no search for a pid or status.
 const ID_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz";
@@ -126,6 +128,8 @@ pub struct TrackedFinding {
     /// Its cause and the effects on its path, and the services that they harm, as of its last diagnosis.
     conditions: BTreeSet<ConditionId>,
     services: BTreeSet<Entity>,
+    /// The effects that it had within [`EFFECT_LINGER`], each with the last time.
+    recent_effects: BTreeMap<ConditionId, Timestamp>,
     last_observed: Timestamp,
     /// When its diagnosis was last more than information.
     last_problem: Timestamp,
@@ -241,6 +245,11 @@ impl IncidentTracker {
         finding.since = diagnosis.since;
         finding.began_earlier = diagnosis.began_earlier;
         finding.conditions = path().map(|step| ConditionId::from(&*step.condition)).collect();
+        let effects = finding.conditions.iter().filter(|id| **id != cause);
+        finding.recent_effects.extend(effects.map(|id| (id.clone(), now)));
+        finding
+            .recent_effects
+            .retain(|_, time| now.since(*time) <= EFFECT_LINGER);
         finding.services = path().filter_map(harmed_service).cloned().collect();
         finding.last_observed = path()
             .filter(|step| step.depth == 0 || step.severity >= Severity::Warn)
@@ -272,7 +281,8 @@ impl IncidentTracker {
         let known = self.open.values().chain(self.ended.iter().map(|ended| &ended.finding));
         let related = known.filter(|old| {
             let is_related = !old.conditions.is_disjoint(&new.conditions) || !old.services.is_disjoint(&new.services);
-            is_related && old.incident.is_some()
+            let was_effect = || new.conditions.iter().any(|id| old.recent_effects.contains_key(id));
+            (is_related || was_effect()) && old.incident.is_some()
         });
         related.min_by_key(|old| old.since)?.incident.clone()
     }

@@ -174,7 +174,10 @@ impl Diagnosis {
 
     /// Returns the changes of the cause. Without a culprit, those of the first victim stand in.
     fn changes(&self) -> Vec<&Change> {
-        let has_stand_in = self.cause.condition.culprit.is_none() && self.severity >= Severity::Warn;
+        // A change to a caller does not explain why its server has failed.
+        let is_supervised = matches!(self.cause.entity.kind, EntityKind::Unit | EntityKind::Container);
+        let has_failed = is_supervised && self.cause.condition.is_down && self.cause.condition.role == Role::Fault;
+        let has_stand_in = self.cause.condition.culprit.is_none() && !has_failed && self.severity >= Severity::Warn;
         let is_open = self.cause.strength < Some(Strength::Likely);
         let steps = self
             .steps()

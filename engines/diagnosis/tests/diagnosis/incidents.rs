@@ -157,3 +157,12 @@ fn measured_failures_join_the_explained_errors_of_their_service() {
     let keys = Vec::from_iter(diagnosis.steps().map(|step| step.condition.key.as_str()));
     assert_eq!(keys, ["port", "log", "requests"]);
 }
+
+#[test]
+fn errors_that_are_left_after_a_repair_begin_no_incident() {
+    let mut tracker = IncidentTracker::default();
+    update(&mut tracker, 1, [errors("log", Some("db")), fault("db")]);
+    update(&mut tracker, 2, [fault("db")]);
+    update(&mut tracker, 3, [errors("log", None), fault("db")]);
+    assert_eq!(incidents(&tracker).len(), 1);
+}

@@ -27,6 +27,9 @@ use crate::{
     table::{DEFAULTS, Rule},
 };
 
+/// A client's errors stay a finding for up to this long after the store's repair.
+const ERROR_LINGER: Duration = Duration::from_secs(15);
+
 const LOGGED: Rule = Rule {
     unit: "cases",
     onset: Duration::ZERO,
@@ -208,8 +211,9 @@ type Member<'a> = (&'a LoggedStoreFault, &'a Arc<Process>);
 
 /// Links errors without an address to the fault that a pane has found in a store, if both are about the same setting.
 fn link_reported_limits(context: &Context<'_>, found: &mut [Observation]) {
+    let is_recent = |end| context.sample.time.since(end) <= ERROR_LINGER;
     let stated = context.reported.facts().filter_map(|fact| match &fact.detail {
-        Detail::Condition(condition) => Some(condition),
+        Detail::Condition(condition) if fact.until.is_none_or(is_recent) => Some(condition),
         _ => None,
     });
     let current = context.evidence.conditions.iter().map(|(_, condition)| condition);
@@ -218,7 +222,7 @@ fn link_reported_limits(context: &Context<'_>, found: &mut [Observation]) {
     for fault in current.chain(stated).filter(is_store_fault) {
         let texts = [&fault.summary].into_iter().chain(&fault.reason);
         let headline = Vec::from_iter(texts.map(|text| text.render("", &clock))).join(" ");
-        let link = Link::new(&fault.rule, &fault.key, Basis::Inferred);
+        let link = Link::new(&fault.rule, &fault.key, Basis::Observed);
         for symptom in found.iter_mut().filter(|own| own.condition.role == Role::Symptom) {
             let error = symptom.error.as_ref().filter(|error| error.address.is_none());
             let setting = error.and_then(|error| Catalog::current().classify(None, None, &error.text).setting);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::{TimeContext, Timestamp};
-use qd_diagnosis::{Diagnosis, Entity, Role, Step};
+use qd_diagnosis::{Diagnosis, Entity, EntityKind, Role, Step};
 
 const MAX_CANDIDATES: usize = 256;
 /// A diagnosis counts for the time since the window before it, within these bounds.
@@ -22,7 +22,17 @@ const MAX_CAUSE_DELAY: Duration = Duration::from_secs(10);
 pub(crate) type ConditionId = (String, Entity);
 
 pub(crate) fn condition_id(step: &Step) -> ConditionId {
-    (step.condition.rule.clone(), step.entity.clone())
+    // The service behind an address is hidden until the root view is on, so the address identifies its fault.
+    let address = step
+        .condition
+        .endpoint
+        .as_ref()
+        .filter(|_| step.condition.role == Role::Fault);
+    let entity = address.map_or_else(
+        || step.entity.clone(),
+        |address| Entity::new(EntityKind::Resource, address.to_string()),
+    );
+    (step.condition.rule.clone(), entity)
 }
 
 /// The properties that the diagnoses of one [`Candidate`] share.

@@ -21,7 +21,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// If the checks before and after the recovery are further apart, its time is given as a range.
 const END_PRECISION: Duration = Duration::from_secs(30);
 /// A shorter absence is one finding handing over to the next.
-const MIN_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(5);
 /// A running outage has probably ended if no request has failed for this long.
 const QUIET_TIME: Duration = Duration::from_secs(15);
 /// Errors and failed requests stay a finding for up to this long after the last of them.
@@ -253,6 +253,16 @@ impl Outage {
         has_exited && is_new_program && programs.any(|program| program == step.entity.name)
     }
 
+    /// Replaces a victim that was known only by its program's name, once the root view shows its service.
+    fn identify_victim(&mut self, step: &Step) {
+        let unidentified = Entity::new(EntityKind::Program, step.name());
+        if step.entity != unidentified
+            && let Some(victim) = self.victims.remove(&unidentified)
+        {
+            self.victims.entry(step.entity.clone()).or_insert(victim);
+        }
+    }
+
     pub(crate) fn observe(
         &mut self,
         diagnosis: &Diagnosis,
@@ -281,6 +291,7 @@ impl Outage {
             }
         }
         for step in diagnosis.victims() {
+            self.identify_victim(step);
             let has_room = self.victims.len() < MAX_VICTIMS || self.victims.contains_key(&step.entity);
             if has_room && !self.is_alias(step) {
                 let victim = self.victims.entry(step.entity.clone()).or_insert_with(|| Victim {

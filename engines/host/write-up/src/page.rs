@@ -169,7 +169,12 @@ impl Page<'_> {
             None if count > 0 => return format!("{name} failed at least {count} of its requests"),
             None => {}
         }
-        let steps = || outage.diagnosis().victims().filter(|step| step.entity == *entity);
+        let steps = || {
+            outage
+                .diagnosis()
+                .victims()
+                .filter(|step| step.entity == *entity || step.name() == victim.name)
+        };
         if steps().any(|step| step.condition.is_down) {
             return format!("{name} could not serve its clients");
         }

@@ -426,3 +426,23 @@ fn the_repair_of_the_previous_outage_is_left_out() {
     assert_has(&page, &["from 2027-01-15 08:02:10 UTC to 08:03:20.", "Other incidents"]);
     assert!(!page.contains("restarted shop"), "{page}");
 }
+
+#[test]
+fn a_store_that_the_root_view_identifies_stays_one_victim() {
+    let page = render(0..100, 100, &[], |second| {
+        let mut full = condition("full", Role::Fault, "redis is full");
+        full.endpoint = Some(qd_diagnosis::Endpoint::Tcp("127.0.0.1:6379".parse().unwrap(), None));
+        (full.is_down, full.service_name) = (true, Some("redis".to_owned()));
+        let entity = match second {
+            ..30 => Entity::new(EntityKind::Program, "redis"),
+            _ => Entity::new(EntityKind::Unit, "redis-server.service"),
+        };
+        let full = Arc::new(Fact::new(entity, START, Detail::Condition(Arc::new(full))));
+        Vec::from_iter((second <= 60).then_some(full))
+    });
+    assert_has(&page, &["# Incident: `redis` failed for 1m\n"]);
+    assert!(
+        page.matches("Error:").count() == 1 && !page.contains("Ended:"),
+        "{page}"
+    );
+}

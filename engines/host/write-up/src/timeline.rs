@@ -6,7 +6,7 @@ use qd_core::{Record, Severity, Timestamp, Value};
 use qd_host_model::{Change, ChangeKind};
 
 use crate::{
-    outage::{Outage, Status},
+    outage::{MIN_PAUSE, Outage, Status},
     recording::{SESSION_SOURCE, field},
     replay::{Episode, Origin},
     text::{Formatter, duration},
@@ -348,7 +348,8 @@ impl<'a> Timeline<'a> {
             let is_error = episodes.iter().any(|episode| episode.severity >= Severity::Error);
             let label = if is_error { "Error" } else { "Warning" };
             let headline = self.format.code(&first.headline);
-            let mut text = match episodes.len() {
+            let runs = episodes.chunk_by(|earlier, later| later.since.since(earlier.last_held) < MIN_PAUSE);
+            let mut text = match runs.count() {
                 1 => headline.clone(),
                 count => format!("{headline}, {count} times"),
             };

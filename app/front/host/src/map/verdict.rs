@@ -1,6 +1,6 @@
 //! The headline of a map, and the impact in its frame.
 
-use qd_diagnosis::Verdict;
+use qd_diagnosis::{Diagnosis, Verdict};
 use qd_host_model::Finding;
 use qd_kit::format;
 use qd_map_view::{Headline, Health, Node};
@@ -93,7 +93,11 @@ fn impact(scene: &Scene, finding: &Finding, input: &Input<'_>) -> String {
     {
         return format!("{}recovering", errors.unwrap_or_default());
     }
-    let age = format::age(input.state.sample.time.since(finding.since).as_secs());
-    let bound = if finding.began_earlier { "at least " } else { "" };
+    // A cause may be found long after its victims began to fail.
+    let victims = input.facts.diagnosis(finding).into_iter().flat_map(Diagnosis::victims);
+    let starts = victims.map(|step| (step.since, step.condition.began_earlier));
+    let (since, began_earlier) = starts.fold((finding.since, finding.began_earlier), Ord::min);
+    let age = format::age(input.state.sample.time.since(since).as_secs());
+    let bound = if began_earlier { "at least " } else { "" };
     format!("{}for {bound}{age}", errors.unwrap_or_default())
 }
