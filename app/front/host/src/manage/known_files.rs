@@ -358,6 +358,12 @@ impl ManagedService {
         let settings = words.filter(|word| word.len() >= MIN_SETTING_CHARS && word.starts_with(char::is_alphabetic));
         let terms = Vec::from_iter(ports.iter().map(u16::to_string).chain(settings.map(str::to_owned)));
         let mut ranked = rank(self.known_files(), &mentions, &terms, self.machine.sample.time);
+        // A Compose file has the port of its container, whatever has stopped that. Its change is the better guess.
+        for candidate in ranked.iter_mut().filter(|_| self.service.container.is_some()) {
+            if candidate.file.role == FileRole::Definition && matches!(candidate.clue, Clue::HasTerm(Some(_))) {
+                candidate.line = None;
+            }
+        }
         let section = Vec::from_iter(
             self.service
                 .container
