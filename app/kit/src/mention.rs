@@ -8,8 +8,8 @@ const MAX_FILES: usize = 8;
 /// Only the paths leave the pane, since the rest of a message may have secrets.
 #[must_use]
 pub fn mentioned_files(message: &str) -> Vec<(String, Option<u64>)> {
-    let is_separator = |letter: char| letter.is_whitespace() || letter.is_control() || "\"'`()[]<>,;=".contains(letter);
-    let words = Vec::from_iter(message.split(is_separator).filter(|word| !word.is_empty()));
+    let is_separator = |letter: char| letter.is_whitespace() || letter.is_control() || "\"'`()[]<>,;".contains(letter);
+    let words = Vec::from_iter(message.split(is_separator).flat_map(without_values));
     let files = words
         .iter()
         .enumerate()
@@ -24,6 +24,14 @@ pub fn mentioned_files(message: &str) -> Vec<(String, Option<u64>)> {
         found.push(((*path).to_owned(), line));
     }
     found
+}
+
+/// Splits `NAME=VALUE`, and keeps only a value that is an absolute path or a number. Any other may be a secret.
+fn without_values(word: &str) -> impl Iterator<Item = &str> {
+    let is_harmless = |value: &&str| value.starts_with('/') || value.bytes().all(|byte| byte.is_ascii_digit());
+    let (name, value) = word.split_once('=').unwrap_or((word, ""));
+    let value = Some(value).filter(is_harmless).filter(|_| !name.contains('?'));
+    std::iter::once(name).chain(value).filter(|part| !part.is_empty())
 }
 
 /// Parses `PATH`, `PATH:LINE` or `PATH:LINE:COLUMN`. A path is below /etc, or has an extension.
@@ -70,6 +78,7 @@ mod tests {
                 "File \"/srv/app.py\", line 80, in load\nKeyError: no port in shop.ini.",
                 vec![("shop.ini", None), ("/srv/app.py", Some(80))],
             ),
+            ("password=a.bc file=/srv/a.ini line=4", vec![("/srv/a.ini", Some(4))]),
             ("GET /reset/s3cret?token=a.bc 500 from 10.0.0.1:80", vec![]),
         ] {
             let found = mentioned_files(message);

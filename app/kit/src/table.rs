@@ -381,7 +381,8 @@ mod tests {
         let mut table = Table::default();
         let headings = [""; 3].map(str::to_owned);
         table.measure::<()>(&columns, &[]);
-        assert_eq!(table.fit_columns(&columns, &headings, 29), [(0, 10), (2, 10)]);
+        // These empty columns give up the cells for `1 more ›`.
+        assert_eq!(table.fit_columns(&columns, &headings, 29), [(0, 8), (2, 7)]);
         assert_eq!(table.fit_columns(&columns, &headings, 60), [(0, 11), (1, 4), (2, 38)]);
         table.sort_column = Some(1);
         assert_eq!(table.fit_columns(&columns, &headings, 29), [(0, 9), (1, 4), (2, 9)]);

@@ -76,7 +76,7 @@ mod tests {
         let kinds = Vec::from_iter(factories.pane_kinds().map(|kind| kind.name)).join(" ");
         assert!(
             kinds.starts_with(
-                "build container diagnostics guests host kernel kube kv logs pipeline plugin pod probe proxy search"
+                "build container diagnostics files guests host kernel kube kv logs pipeline plugin pod probe proxy search"
             ),
             "{kinds}"
         );

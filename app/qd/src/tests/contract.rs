@@ -114,6 +114,7 @@ fn fixture(kind: &str) -> Fixture {
             &["Enter Right", "Space", "3 D"],
         ),
         "search" => (&[("path", "."), ("query", "needle")], "a.log", &["p", "x"]),
+        "service" => (&[("service", "nonesuch")], "Its map appears when it starts", &[]),
         "traffic" => (&[("source", "logs")], "SERVICE", &["Enter 3", "Enter 4"]),
         "vm" => (&[("config", "none.json")], "", &["M", "x", "+"]),
         "why" => (
