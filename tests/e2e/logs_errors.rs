@@ -82,6 +82,14 @@ fn exceptions_in_fields_are_parsed() {
             json!(["App\\Failed", "PDOException", 6]),
         ),
         (
+            json!({"class": "TypeError", "message": "x", "file": "/srv/a.php:9", "trace": ["/srv/b.php:2"]}),
+            json!(["TypeError", null, 9]),
+        ),
+        (
+            json!({"class": "shop.Logger", "file": "Logger.java", "trace": "\tat shop.Cart.sum(Cart.java:3)"}),
+            json!(["error", null, 3]),
+        ),
+        (
             json!({"error": {"kind": "KeyError", "message": "x", "backtrace": ["app/cart.rb:7:in 'sum'"]}}),
             json!(["KeyError", null, 7]),
         ),

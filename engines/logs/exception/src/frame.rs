@@ -134,6 +134,8 @@ pub(crate) fn parse_ruby(text: &str) -> Option<(Frame, &str)> {
     let (file, line) = split_position(position)?;
     // Ruby 2.5 to 2.7 number the frames on a terminal.
     let file = file.split_once("from ").map_or(file, |(_, file)| file);
+    // Sidekiq prints its own header before the first frame: `TID-ab1 WARN: /srv/job.rb`
+    let file = file.rsplit_once(": ").map_or(file, |(_, file)| file);
     let (function, after) = rest.strip_prefix(['`', '\''])?.split_once('\'')?;
     // `block (2 levels) in Cart#sum`
     let function = function.rsplit(' ').next().filter(|_| !function.starts_with('<'));

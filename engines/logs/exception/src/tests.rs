@@ -41,6 +41,12 @@ fn panic_that_gin_recovered_has_its_type_and_value() {
 }
 
 #[test]
+fn logger_header_is_not_part_of_a_ruby_path() {
+    let trace = "2027-01-02T10:00:01.120Z 77 TID-ab1 WARN: /srv/pay_job.rb:8:in `perform'\n/srv/run.rb:2:in `call'";
+    assert_eq!(parse(trace).unwrap().top_frame().unwrap().file, "/srv/pay_job.rb");
+}
+
+#[test]
 fn prefixes_and_escaped_line_breaks_do_not_change_the_group() {
     for (_, trace) in samples() {
         let prefixed = String::from_iter(trace.lines().flat_map(|line| ["web-1  | ", line, "\n"]));

@@ -70,9 +70,20 @@ impl<'a> TextFields<'a> {
         ranked.into_iter().map(|(_, prefix, text)| (prefix, text)).collect()
     }
 
+    /// Returns whether an object describes an exception, and not the logger. The top of a record does only in
+    /// Monolog's form, which has a `class` and a `file` such as `/srv/Cart.php:40`.
+    fn describes_exception(&self, prefix: &str) -> bool {
+        let position = self
+            .member(prefix, &["file"])
+            .and_then(|file| file.rsplit_once(".php:"));
+        let has_php_position = position.is_some_and(|(_, line)| line.parse::<u32>().is_ok());
+        !prefix.is_empty() || has_php_position && self.member(prefix, &["class"]).is_some()
+    }
+
     /// Returns the type in an object. At the top of a record, `name` and `type` describe the logger.
     fn kind(&self, prefix: &str) -> Option<&'a str> {
-        let is_specific = |name: &&str| !prefix.is_empty() || name.starts_with('e');
+        let is_exception = self.describes_exception(prefix);
+        let is_specific = |name: &&str| is_exception || name.starts_with('e');
         self.member(prefix, &Vec::from_iter(TYPE_FIELDS.into_iter().filter(is_specific)))
     }
 
@@ -83,7 +94,9 @@ impl<'a> TextFields<'a> {
         text.extend(self.kind(prefix).into_iter().flat_map(|kind| [kind, ": "]));
         text.extend([message, "\n"]);
         // Monolog has the place at which it was thrown apart from the frames.
-        let thrown_at = self.member(prefix, &["file"]).filter(|_| !prefix.is_empty());
+        let thrown_at = self
+            .member(prefix, &["file"])
+            .filter(|_| self.describes_exception(prefix));
         text.extend(thrown_at.into_iter().flat_map(|position| [position, "\n"]));
         write_stack(text, stack);
     }
