@@ -191,7 +191,8 @@ def opensearch(bench):
     counted = subprocess.run([QD, "logs", "query", f"opensearch://127.0.0.1:{port}/logs", "--count"], capture_output=True, text=True)
     # The parsed rows have lost their timestamps.
     expect("the source reads what the sink wrote, and reports documents without a time",
-           lambda: (counted.stdout.split(), counted.returncode, "documents without `timestamp`" in counted.stderr), (["count", "2"], 3, True))
+           lambda: (counted.stdout.split(), counted.returncode, "documents without `timestamp`" in counted.stderr),
+           (["count", "2"], 3, True))
     check_source(bench, url)
 
 

@@ -111,8 +111,9 @@ impl CheckResult {
 }
 
 /// A function that writes a value under a key. Its future needs a Tokio runtime.
-pub type KeyWriter =
-    std::sync::Arc<dyn Fn(String, String) -> std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> + Send + Sync>;
+pub type KeyWriter = std::sync::Arc<
+    dyn Fn(String, String) -> std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> + Send + Sync,
+>;
 
 extension! {
     /// The client of `qd kv serve`, for a program that must not depend on that engine.

@@ -23,4 +23,6 @@ pub use extensions::{
     RootHandler, ShortFlag, StoreClient,
 };
 pub use failure::{Failure, ResultExt};
-pub use process::{RawModeGuard, is_hangup_ignored, raise_descriptor_limit, runtime, set_server_name, stop_flag, stop_signals};
+pub use process::{
+    RawModeGuard, is_hangup_ignored, raise_descriptor_limit, runtime, set_server_name, stop_flag, stop_signals,
+};

@@ -33,7 +33,9 @@ pub(super) fn owner<'a>(sample: &'a Sample, socket: &Socket) -> Option<&'a Arc<P
 
 /// Returns the process of this machine that listens on an address, as the sampler sees that.
 pub(crate) fn local_server<'a>(context: &Context<'a>, address: SocketAddr) -> Option<&'a Arc<Process>> {
-    let listener = Target::Tcp(address, None).localised(context)?.listener(context.sample)?;
+    let listener = Target::Tcp(address, None)
+        .localised(context)?
+        .listener(context.sample)?;
     owner(context.sample, listener)
 }
 
