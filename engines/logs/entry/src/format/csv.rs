@@ -78,8 +78,14 @@ pub(super) struct Columns {
     pub date: Range<usize>,
     pub time: Option<usize>,
     pub level: Option<usize>,
+    /// The levels that the numbers from 0 stand for, if they are not syslog's.
+    pub numbered_levels: &'static [String],
     pub status: Option<usize>,
     pub message: Option<usize>,
+    /// The columns that are shown if the message is empty. The earlier one wins.
+    pub fallback_messages: Vec<usize>,
+    /// The columns that make a row an error unless they are empty.
+    pub error_if: Vec<usize>,
     /// Whether the message is read as a program's own line. It is not if the user chose the format.
     pub has_wrapped_lines: bool,
     /// Whether times without a zone are in UTC.
@@ -122,6 +128,14 @@ impl Columns {
         Some(stamp)
     }
 
+    fn read_level(&self, text: &[u8]) -> Level {
+        let name = match text {
+            [digit @ b'0'..=b'9'] => self.numbered_levels.get(usize::from(*digit - b'0')),
+            _ => None,
+        };
+        super::user::level(name.map_or(text, |name| name.as_bytes()))
+    }
+
     /// Returns the level that a row's message would have in a file.
     fn wrapped_level(&self, line: &[u8], row: &[Cell]) -> Option<Level> {
         let cell = row.get(self.message.filter(|_| self.has_wrapped_lines)?)?;
@@ -154,7 +168,12 @@ impl Columns {
             message.map_or(UNKNOWN, |text| header::level(text, LevelRule::Strict))
         };
         let known = |level: Level| (level != UNKNOWN).then_some(level);
-        let stated = text(self.level).map(super::user::level);
+        let is_set = |column: &usize| row.get(*column).is_some_and(|cell| !cell.span.is_empty());
+        let stated = if self.error_if.iter().any(is_set) {
+            Some(ERROR)
+        } else {
+            text(self.level).map(|text| self.read_level(text))
+        };
         let level = crate::records::combined_level(stated.and_then(known), self.wrapped_level(&line, &row));
         let level = match (level.or(stated).unwrap_or_else(in_message), status) {
             (UNKNOWN, Some(status)) => level::status(status),
@@ -225,7 +244,10 @@ impl Columns {
             value: self.value(line, column, cell),
             span: Some(cell.span.clone()),
         }));
-        let message = self.message.and_then(|column| fields.get(column));
+        let is_set = |column: &usize| row.get(*column).is_some_and(|cell| !cell.span.is_empty());
+        let candidates = self.message.iter().chain(&self.fallback_messages);
+        let shown = candidates.copied().find(is_set).or(self.message);
+        let message = shown.and_then(|column| fields.get(column));
         let parsed = Parsed {
             body: message.and_then(|field| field.span.clone()).unwrap_or(0..line.len()),
             unescaped: message.and_then(|field| match &field.value {

@@ -116,6 +116,25 @@ impl Sample {
             .any(|name| matches!(&**name, "@message" | "@logStream"));
         let time = columns.time.and_then(|column| self.header.get(column));
         columns.is_utc = is_insights || time.is_some_and(|name| name.contains("UTC"));
+        self.apply_table_layout(columns);
+    }
+
+    /// Overrides the detected roles if the header is that of a known export.
+    fn apply_table_layout(&self, columns: &mut Columns) {
+        let has_all = |names: &'static [String]| self.exported(names).count() == names.len();
+        let Some(layout) = CATALOG.tables.iter().find(|layout| has_all(&layout.requires)) else {
+            return;
+        };
+        if let Some(time) = self.exported(&layout.time).next() {
+            columns.time = Some(time);
+            columns.date = 0..0;
+        }
+        columns.level = self.exported(&layout.level).next().or(columns.level);
+        columns.numbered_levels = &layout.numbered_levels;
+        columns.error_if = self.exported(&layout.error_if).collect();
+        let mut messages = self.exported(&layout.message);
+        columns.message = messages.next().or(columns.message);
+        columns.fallback_messages = messages.collect();
     }
 
     fn irregular_rows(&self) -> usize {

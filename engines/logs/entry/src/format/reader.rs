@@ -157,7 +157,12 @@ impl Reader {
         let time = quick.stamp.map_or(NONE, |stamp| self.resolver.resolve(&stamp));
         let is_fragment = std::mem::replace(&mut self.entry.is_partial, quick.is_partial);
         let is_same_writer = is_open && quick.writer == self.entry.writer;
-        if is_same_writer && (is_fragment || self.entry.has_detail(line)) {
+        // A store's record has its own time and fields, so it stays an entry even if it has PostgreSQL's `DETAIL`.
+        let is_record = || {
+            let family = &self.profile.formats[usize::from(number)].0.family;
+            matches!(family, Family::Json(_) | Family::Csv(_))
+        };
+        if is_same_writer && (is_fragment || self.entry.has_detail(line) && !is_record()) {
             return CONTINUES;
         }
         let mut role = Role::Other;

@@ -15,6 +15,7 @@ pub(crate) struct Catalog {
     pub names: Names,
     pub(super) envelopes: Vec<Envelope>,
     pub(super) records: Vec<RecordLayout>,
+    pub tables: Vec<TableLayout>,
     pub(super) lines: Vec<LineLayout>,
 }
 
@@ -71,6 +72,24 @@ pub(super) struct RecordLayout {
     pub message: Vec<String>,
     /// The members that are shown if there is no message.
     pub summary: Vec<String>,
+    /// The values of `summary` that carry no information, so that the next member is shown.
+    pub ignored_summaries: Vec<String>,
+}
+
+/// The layout of an export as CSV. Its columns are spelled as in [`Names`], and override the detected ones.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct TableLayout {
+    /// The columns that identify it.
+    pub requires: Vec<String>,
+    pub time: Vec<String>,
+    pub level: Vec<String>,
+    /// The levels that the numbers from 0 stand for, if they are not syslog's.
+    pub numbered_levels: Vec<String>,
+    /// The columns that make a row an error unless they are empty.
+    pub error_if: Vec<String>,
+    /// The columns of the message. Each row shows the first that is not empty.
+    pub message: Vec<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -231,8 +231,11 @@ impl RecordConverter {
         record.merge(context.clone(), STORE_PREFIX);
         let stated = roles::stated_level(record, layout);
         let Some(path) = path else {
-            if let Some(summary) = layout.summary.iter().find_map(|path| record.scalar(path)) {
-                set_message(record, summary.to_owned());
+            let is_informative =
+                |text: &&str| !layout.ignored_summaries.iter().any(|ignored| ignored.as_str() == *text);
+            let mut summaries = layout.summary.iter().filter_map(|path| record.scalar(path));
+            if let Some(summary) = summaries.find(is_informative).map(str::to_owned) {
+                set_message(record, summary);
             }
             return stated;
         };

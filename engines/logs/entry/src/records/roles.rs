@@ -102,6 +102,12 @@ pub(super) fn message<'a>(record: &'a Object, layout: &'a RecordLayout) -> Optio
         let (name, _) = named(record, &CATALOG.names.message).find(|(_, value)| is_text(value))?;
         Some(name.as_str())
     };
+    // A logger that is given an object writes it as its message.
+    let nested = record.0.iter().find_map(|(name, value)| {
+        let inner = value.as_object().filter(|_| name == "message")?;
+        let has_text = |key: &str| inner.get(key).is_some_and(is_text);
+        (has_text("message") || has_text("msg")).then_some(name.as_str())
+    });
     own.find(|path| {
         record
             .get(path)
@@ -109,4 +115,5 @@ pub(super) fn message<'a>(record: &'a Object, layout: &'a RecordLayout) -> Optio
     })
     .or(usual)
     .or_else(by_name)
+    .or(nested)
 }

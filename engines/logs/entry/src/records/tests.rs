@@ -56,7 +56,7 @@ fn every_example_of_the_catalogue_is_read() {
         check_example(&format!("[{example}]"));
         check_example(&format!("{example:#}"));
     }
-    for example in examples("lines") {
+    for example in examples("lines").into_iter().chain(examples("tables")) {
         check_example(example.as_str().unwrap());
     }
 }
@@ -78,6 +78,46 @@ fn json_lines_of_a_store_keep_all_their_members() {
     assert_eq!(converted["message"], r#"{"message":"a","source":"b"}"#);
     assert_eq!(converted["text.message"], "a");
     assert_eq!(converted.get("source"), None);
+}
+
+/// Returns the message of each entry of an export.
+fn messages(export: &str) -> Vec<String> {
+    let (lines, _) = convert(export.as_bytes());
+    let mut messages = Vec::new();
+    Scanner::new(lines.as_bytes(), Timestamp(0)).scan(lines.as_bytes(), &mut |entry| {
+        messages.push(entry.message());
+    });
+    messages
+}
+
+#[test]
+fn message_inside_a_logged_object_is_shown() {
+    let export = r#"[{"@timestamp":"2027-01-02 10:00:00.000","@message":{"message":{"message":"paid","order":7}}}]"#;
+    assert_eq!(messages(export), ["paid"]);
+}
+
+#[test]
+fn severity_of_application_insights_is_not_read_as_syslog() {
+    let table = b"timestamp,message,severityLevel,itemType\n2027-01-02T10:00:00Z,paid,1,trace\n";
+    let mut levels = Vec::new();
+    Scanner::new(table, Timestamp(0)).scan(table, &mut |entry| levels.push(entry.level()));
+    assert_eq!(levels, [Some(Severity::Info)]);
+}
+
+#[test]
+fn successful_audit_entry_shows_its_method() {
+    let payload = r#"{"methodName":"Replace","status":{"message":"OK"}}"#;
+    let export = format!(r#"[{{"insertId":"a","timestamp":"2027-01-02T10:00:00Z","protoPayload":{payload}}}]"#);
+    assert_eq!(messages(&export), ["Replace"]);
+}
+
+#[test]
+fn record_with_a_postgres_detail_stays_an_entry() {
+    let texts = ["[7] ERROR:  division by zero", "[7] STATEMENT:  select 1/0"];
+    let json = texts.map(|text| format!(r#"{{"time":"2027-01-02T10:00:00Z","level":"error","message":"{text}"}}"#));
+    assert_eq!(messages(&json.join("\n")).len(), 2);
+    let rows = texts.map(|text| format!("2027-01-02T10:00:00Z,error,{text}\n"));
+    assert_eq!(messages(&format!("time,level,message\n{}", rows.concat())).len(), 2);
 }
 
 #[test]
