@@ -30,6 +30,8 @@ const MAX_CHANGES_PER_INCIDENT: usize = 16;
 const MIN_HEALTHY_TIME: Duration = Duration::from_secs(30);
 /// A cause can lose its effects this long before they end, since errors stay a finding after their repair.
 const EFFECT_LINGER: Duration = Duration::from_secs(15);
+/// Errors count as observed for this long after the last of them.
+const ERROR_LINGER: Duration = Duration::from_secs(10);
 const MAX_PAST_HARMS: usize = 256;
 /// Without vowels and digits, an ID spells no word and matches no search for a pid or status.
 const ID_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz";
@@ -130,6 +132,8 @@ pub struct TrackedFinding {
     services: BTreeSet<Entity>,
     /// The effects that it had within [`EFFECT_LINGER`], each with the last time.
     recent_effects: BTreeMap<ConditionId, Timestamp>,
+    /// Whether errors were among those conditions.
+    has_errors: bool,
     last_observed: Timestamp,
     /// When its diagnosis was last more than information.
     last_problem: Timestamp,
@@ -143,6 +147,19 @@ struct EndedFinding {
     finding: TrackedFinding,
     /// The time of the window in which it ended.
     noticed: Timestamp,
+}
+
+impl EndedFinding {
+    /// Returns whether harm at `now` continues it. For errors, that time runs from the last of them.
+    fn may_return(&self, now: Timestamp) -> bool {
+        let start = if self.finding.has_errors {
+            let last_error = self.finding.last_observed.before(ERROR_LINGER);
+            last_error.after(self.finding.recovery_time)
+        } else {
+            self.noticed
+        };
+        now.since(start) < RELAPSE_TIME
+    }
 }
 
 #[derive(Debug, Default)]
@@ -183,8 +200,7 @@ impl IncidentTracker {
     pub fn update(&mut self, report: &Report, window: &Window) {
         let now = window.end;
         // Later times exist after the clock was set back.
-        self.ended
-            .retain(|ended| ended.noticed <= now && now.since(ended.noticed) < RELAPSE_TIME);
+        self.ended.retain(|ended| ended.noticed <= now && ended.may_return(now));
         for finding in self.open.values_mut() {
             finding.last_observed = finding.last_observed.min(now);
             finding.last_problem = finding.last_problem.min(now);
@@ -250,6 +266,7 @@ impl IncidentTracker {
         finding
             .recent_effects
             .retain(|_, time| now.since(*time) <= EFFECT_LINGER);
+        finding.has_errors = path().any(|step| step.condition.role == Role::Symptom);
         finding.services = path().filter_map(harmed_service).cloned().collect();
         finding.last_observed = path()
             .filter(|step| step.depth == 0 || step.severity >= Severity::Warn)

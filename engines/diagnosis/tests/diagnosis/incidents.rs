@@ -166,3 +166,15 @@ fn errors_that_are_left_after_a_repair_begin_no_incident() {
     update(&mut tracker, 3, [errors("log", None), fault("db")]);
     assert_eq!(incidents(&tracker).len(), 1);
 }
+
+#[test]
+fn errors_a_minute_after_the_last_are_a_new_incident() {
+    // The last error was at second 10.
+    for (second, count) in [(69, 1), (70, 2)] {
+        let mut tracker = IncidentTracker::default();
+        update(&mut tracker, 20, [errors("log", None)]);
+        update(&mut tracker, 25, []);
+        update(&mut tracker, second, [errors("log", None)]);
+        assert_eq!(incidents(&tracker).len(), count);
+    }
+}

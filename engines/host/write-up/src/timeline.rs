@@ -110,7 +110,7 @@ fn split_boots(changes: &[Change], onset: Timestamp) -> (Vec<Vec<&Change>>, Vec<
     let mut boots = Vec::new();
     for burst in routine.chunk_by(|earlier, later| later.time.since(earlier.time) <= MAX_BOOT_GAP) {
         let starts = burst.iter().filter(|change| change.kind == ChangeKind::Start);
-        let is_over = burst.iter().all(|change| change.time.after(MAX_BOOT_GAP) < onset);
+        let is_over = burst.iter().all(|change| change.time.after(MIN_PAUSE) < onset);
         if is_over && starts.count() >= MIN_BOOT_STARTS {
             boots.push(burst.to_vec());
         } else {
