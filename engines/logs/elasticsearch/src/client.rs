@@ -3,9 +3,9 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use hyper::{
+use bytes::Bytes;
+use http::{
     Method, Request, StatusCode,
-    body::Bytes,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue},
 };
 use qd_http::client::{self, ClientError, Connection};

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use hyper::http::uri::Authority;
+use http::uri::Authority;
 use qd_core::parse_duration;
 
 use crate::Error;

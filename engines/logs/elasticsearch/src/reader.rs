@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hyper::Method;
+use http::Method;
 use qd_core::{
     Timestamp,
     follow::{FollowState, FollowStatus, LOGIN_RETRY, LogSource, ReadEnd},

@@ -3,7 +3,7 @@
 //! It uses the scroll API, which reads one snapshot and orders equal timestamps in both products. Their points in time
 //! have different paths and permissions, and OpenSearch before 3.3 has no tiebreaker for `search_after`.
 
-use hyper::Method;
+use http::Method;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
