@@ -62,7 +62,7 @@ fn panes_follow_the_selection_and_a_dead_service_stays_on_the_map() {
     terminal.wait_text("\u{25b6} ledger");
     terminal.wait_text("logs \u{25b8} till");
 
-    terminal.send("l");
+    terminal.send("\x1b[C");
     terminal.wait_text("[ledger]");
     terminal.wait_text("logs \u{25b8} ledger");
 

@@ -62,10 +62,10 @@ impl ServiceMap {
     #[must_use]
     pub fn actions() -> Vec<ActionSpec<Direction>> {
         let moves = [
-            ActionSpec::new("Right, l", "select a service that it calls", Direction::Right).hint("select"),
-            ActionSpec::new("Left, h", "select a service that calls it", Direction::Left),
-            ActionSpec::new("j, Down", "select the service below", Direction::Down),
-            ActionSpec::new("k, Up", "select the service above", Direction::Up),
+            ActionSpec::new("Right", "select a service that it calls", Direction::Right).hint("select"),
+            ActionSpec::new("Left", "select a service that calls it", Direction::Left),
+            ActionSpec::new("j, Down", "move down to the next service", Direction::Down),
+            ActionSpec::new("k, Up", "move up to the previous service", Direction::Up),
         ];
         moves.map(ActionSpec::keys_only).into()
     }

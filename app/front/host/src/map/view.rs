@@ -48,9 +48,9 @@ impl View for MapView {
     fn actions(&self, _: &Context) -> Vec<ActionSpec<Action>> {
         let member = self.selected();
         let (label, hint) = if member.is_some_and(|member| member.finding.is_some()) {
-            ("show the evidence of its problem", "evidence")
+            ("describe its problem, with the evidence", "evidence")
         } else {
-            ("show its details", "details")
+            ("describe it", "details")
         };
         let has_store = (self.companions.as_ref()).is_some_and(|wanted| wanted.panes.contains_key(&Role::Store));
         let is_store = has_store && member.is_some_and(|member| member.is_store);
@@ -64,7 +64,7 @@ impl View for MapView {
             .map
             .selected()
             .is_some_and(|node| node.id == self.map.graph().centre);
-        let centre = ActionSpec::new("c, J", "open its own tab, with it at the centre", Action::OpenTab)
+        let centre = ActionSpec::new("J", "open its own tab, with it at the centre", Action::OpenTab)
             .hint("centre")
             .require(!is_centre, "it is at the centre")
             .require(
