@@ -77,6 +77,7 @@ TOOLS = {
     "qd logs nginx  ": "(?s)worker started.*upstream timed out",
     "qd logs app.log": "(?s)order paid.*upstream timed out",
     "make 2>&1 | qd logs": "no makefile found",
+    "aws logs filter-log-events": "card declined",
     "qd logs nginx -p err": r"(?s)\A(?!.*worker started).*upstream timed out",
 }
 # Commands that ask or wait in the session's shell: what each shows in turn, and the reader's key.
@@ -111,6 +112,21 @@ kind: HTTPRoute
 metadata: {name: shop}
 spec: {parentRefs: [{name: front}], rules: [{backendRefs: [{name: shop, port: 8080}]}]}
 """
+# Exports of log stores, and stand-ins for their clients.
+EXPORTS = r"""cat >search.json <<'END'
+{"hits": {"hits": [{"_index": "logs", "_source": {"@timestamp": "2026-10-10T13:55:36Z", "level": "error", "message": "cannot pay"}}]}}
+END
+cat >/run/bin/aws <<'END'
+#!/bin/sh
+echo '{"events": [{"logStreamName": "web", "timestamp": 1791640536000, "message": "ERROR card declined"}]}'
+END
+cat >/run/bin/logcli <<'END'
+#!/bin/sh
+echo '2026-10-10T13:55:36Z {app="shop"} INFO order paid'
+END
+chmod +x /run/bin/aws /run/bin/logcli
+printf '%s\n' time,message '2026-10-10T13:55:38Z,ERROR cannot pay' '2026-10-10T13:55:36Z,INFO started' >export.csv
+echo '2026-10-10T13:55:37Z ERROR deadlock detected' >db.log"""
 # What a guide assumes that its reader has or did, by the command that needs it first.
 PREPARE = {
     "qd fleet web": "mkdir -p /run/remote/.local/bin && ln -s /run/bin/qd /run/remote/.local/bin",
@@ -127,6 +143,7 @@ PREPARE = {
     "qd logs  ": "mkdir -p var/log /var/log/nginx; ln -s /var/log/nginx var/log; date -d -1min '+%F %T INFO order paid' >app.log; "
     "date '+%F %T INFO worker started%n%F %T ERROR upstream timed out' >/var/log/nginx/error.log",
     "qd logs view access.log": f"echo '{ACCESS_LINE}' | tee access.log >app.log",
+    "qd logs query search.json": EXPORTS,
     "qd logs validate": f"mkdir -p /tmp/web/data; echo '{ACCESS_LINE}' >/tmp/web/access.log",
     "qd logs query access.log --tail": f"echo '{ACCESS_LINE}' >>access.log",
     "qd logs query app.log --level": f"echo '{ACCESS_LINE} rt=2.5 request_id=r422' | tee access.log >app.log",
