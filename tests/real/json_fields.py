@@ -34,7 +34,7 @@ DATA_FIELDS = {"[].metrics.block_scratch"}
 # that of their default subcommand.
 ELSEWHERE = {"search", "container", "host", "image"}
 # These print the output of `qd search` or of a subcommand of `qd host`.
-ELSEWHERE |= {"grep", "findings", "ps", "top"}
+ELSEWHERE |= {"grep", "findings", "map", "ps", "top"}
 # These change a guest, and guests.py compares their whole output.
 ELSEWHERE |= {f"vm {verb}" for verb in "autostart kill pause reboot reset restart resume snapshot-create start stop".split()}
 ELSEWHERE |= {f"vm {verb}" for verb in "setmem setvcpus snapshot-delete snapshot-list snapshot-revert".split()}
