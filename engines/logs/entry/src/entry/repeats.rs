@@ -10,6 +10,7 @@ use crate::format::Format;
 
 /// The word that every summary has. Most lines lack it, and need no regular expression.
 static KEYWORD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("message"));
+#[expect(clippy::expect_used, reason = "the pattern is a constant, which the tests compile")]
 static SUMMARY: LazyLock<Regex> = LazyLock::new(|| {
     // rsyslog and BSD's syslogd; journald's rate limit.
     Regex::new("message repeated ([0-9]+) times?|Suppressed ([0-9]+) messages").expect("the built-in pattern is valid")

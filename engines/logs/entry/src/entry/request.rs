@@ -78,6 +78,7 @@ static CLIENT_IN_TEXT: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
+#[expect(clippy::expect_used, reason = "the patterns are constants, which the tests compile")]
 fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the built-in pattern is valid")
 }
