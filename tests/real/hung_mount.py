@@ -63,7 +63,7 @@ PANES: list[tuple[str, str, list[tuple[str, str]]]] = [
     ("container endpoint=unix://{}/docker.sock", "not found", [("r", "")]),
     ("fleet inventory={}/inventory", "names no host", [("r", "")]),
     ("host", "mem ", []),
-    ("files service=shop file={}/proxy.yaml", "network mount", []),
+    ("files service=shop file={}/proxy.yaml", "listeners", []),
     ("traffic source=logs", "", [("r", "")]),
     ("why target=shop passive=true", "not started", []),
 ]
