@@ -34,7 +34,9 @@ impl Till {
         house.file("till.py", TILL);
         // `QD_HOST_SCOPE` selects the descendants of a process, so the shell must stay.
         let mut command = Command::new("sh");
-        command.args(["-c", "python3 till.py 2>till.log; exit"]).current_dir(house.path());
+        command
+            .args(["-c", "python3 till.py 2>till.log; exit"])
+            .current_dir(house.path());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
         output.read_line(&mut String::new()).unwrap();
