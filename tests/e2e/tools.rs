@@ -188,6 +188,8 @@ fn the_demo_leads_from_failing_checkouts_to_the_recovery_and_its_write_up() {
     term.wait_text("restarts the store");
     term.send(";r");
     term.wait_text("svc -tu");
+    // A key before the question is discarded.
+    term.wait_text("y restart qd-kv");
     term.send("y");
     term.wait_text("recovered: 0 of");
     term.wait_text("✓ shop serves its requests");

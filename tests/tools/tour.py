@@ -147,7 +147,7 @@ def tour() -> None:
         press(terminal, LEADER, "Down", LEADER, "z", shows="in the store at .*: timed out")
         during = time.strftime("%T")
         press(terminal, LEADER, "z", LEADER, "Right", LEADER, "Up", shows="restarts the store")
-        press(terminal, SEMICOLON, "r", shows="svc -tu")
+        press(terminal, SEMICOLON, "r", shows="y restart qd-kv")
         press(terminal, "y", shows="recovered: 0 of")
         screens["recovered"] = capture(terminal)
         press(terminal, "Escape", shows="✓ shop serves its requests")
