@@ -12,7 +12,7 @@ use qd_core::{Clock, RealClock};
 use qd_kv::{Cluster, MemberState};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The diagnosis needs three lines within a minute. They come at once, and later ones every so many checks.
+/// The diagnosis needs three lines within a minute. They come at once, and later ones every N checks.
 const FIRST_LINES: u32 = 3;
 const CHECKS_PER_REMINDER: u32 = 10;
 
