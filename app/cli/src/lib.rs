@@ -12,6 +12,7 @@ mod doctor;
 mod environment;
 mod events;
 mod fork;
+mod guard;
 mod guess;
 mod help;
 mod kill;
@@ -93,6 +94,9 @@ pub fn main(fronts: Fronts) -> ExitCode {
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
         return (drop_in.run)(is_program, args[if is_program { 1 } else { 2 }..].to_vec());
     }
+    if let Err(failure) = guard::flags::restart(&args) {
+        return exit_code(Err(failure));
+    }
     if let Some(status) = demo::run_early(program_name(&args), &args, fronts) {
         return status;
     }
@@ -132,6 +136,7 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
         let missing = parser::missing_command_error(fronts, &args, &error);
         Failure::usage(missing.unwrap_or_else(|| error.exit()))
     })?;
+    guard::flags::check_none_left(&matches)?;
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     cli.fronts = fronts;
     cli.launcher = Some(&connect::LocalLauncher);

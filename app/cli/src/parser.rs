@@ -14,6 +14,7 @@ use qd_pane::Fronts;
 
 use crate::{
     cli::{SessionCommand, StartupCommand, ToolCommand},
+    guard,
     guess::{Translation, near_miss},
     help,
 };
@@ -47,7 +48,9 @@ pub(crate) fn build(commands: impl Iterator<Item = &'static Commands>) -> Comman
         }
     }
     append(
-        Cli::command().version(crate::version()),
+        Cli::command()
+            .version(crate::version())
+            .args(guard::flags::definitions()),
         all.into_iter().map(help::with_groups),
     )
 }

@@ -7,6 +7,7 @@ pub mod control;
 mod extensions;
 mod failure;
 pub mod filter;
+pub mod guard;
 pub mod output;
 pub mod pane;
 mod process;

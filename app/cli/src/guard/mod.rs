@@ -1,0 +1,3 @@
+//! Applies the guards `--read-only` and `--redact` to a command line.
+
+pub(crate) mod flags;
