@@ -69,6 +69,20 @@ fn stable_version(metadata: &Metadata) -> Option<FileVersion> {
 pub async fn load(path: PathBuf, cache_dir: Option<PathBuf>) -> Result<Program, Error> {
     let file = path.clone();
     let (entry, source) = on_thread(move || identify(&file)).await?;
+    load_entry(entry, source, Some(path), cache_dir).await
+}
+
+/// Loads a program from memory, as [`load`] does from a file. Only the hash of `source` is computed on this thread.
+pub async fn load_bytes(source: Vec<u8>, cache_dir: Option<PathBuf>) -> Result<Program, Error> {
+    load_entry(find_or_insert(&source), source, None, cache_dir).await
+}
+
+async fn load_entry(
+    entry: Arc<CacheEntry>,
+    source: Vec<u8>,
+    path: Option<PathBuf>,
+    cache_dir: Option<PathBuf>,
+) -> Result<Program, Error> {
     let mut slot = Arc::clone(&entry.program).lock_owned().await;
     if let Some(program) = &*slot {
         return Ok(program.clone());
@@ -84,7 +98,7 @@ pub async fn load(path: PathBuf, cache_dir: Option<PathBuf>) -> Result<Program, 
     on_thread(move || {
         let (_permit, engine) = (permit, engine()?);
         let _same_priority = rustix::process::nice(COMPILER_NICENESS);
-        let program = compile(engine, &source, &path)?;
+        let program = compile(engine, &source, path.as_deref())?;
         if let Some(dir) = cache_dir {
             let _compiled_again_next_time = DiskEntry::new(&dir, engine, &entry.hash).store(&program);
         }
@@ -121,10 +135,17 @@ fn identify(path: &Path) -> Result<(Arc<CacheEntry>, Vec<u8>), Error> {
         return Ok((entry, Vec::new()));
     }
     let source = fs::read(path).map_err(failed)?;
-    let hash = ring::digest::digest(&ring::digest::SHA256, &source).as_ref().to_vec();
+    let entry = find_or_insert(&source);
+    *entry.file.lock() = version;
+    Ok((entry, source))
+}
+
+/// Returns the cache entry for a program's content. A new entry evicts the least recently used ones.
+fn find_or_insert(source: &[u8]) -> Arc<CacheEntry> {
+    let hash = ring::digest::digest(&ring::digest::SHA256, source).as_ref().to_vec();
     let mut cache = CACHE.lock();
-    let entry = touch(&mut cache, &|entry| entry.hash == hash).unwrap_or_else(|| {
-        let source_bytes = metadata.len();
+    touch(&mut cache, &|entry| entry.hash == hash).unwrap_or_else(|| {
+        let source_bytes = source.len() as u64;
         let entry = Arc::new(CacheEntry {
             hash,
             source_bytes,
@@ -138,9 +159,7 @@ fn identify(path: &Path) -> Result<(Arc<CacheEntry>, Vec<u8>), Error> {
         }
         cache.push(Arc::clone(&entry));
         entry
-    });
-    *entry.file.lock() = version;
-    Ok((entry, source))
+    })
 }
 
 /// Finds an entry and marks it as the most recently used.
@@ -150,14 +169,14 @@ fn touch(cache: &mut [Arc<CacheEntry>], matches: &dyn Fn(&CacheEntry) -> bool) -
     cache.last().cloned()
 }
 
-fn compile(engine: &Engine, source: &[u8], path: &Path) -> Result<Program, Error> {
+fn compile(engine: &Engine, source: &[u8], path: Option<&Path>) -> Result<Program, Error> {
     let source = source.strip_prefix("\u{feff}".as_bytes()).unwrap_or(source);
     if !source.starts_with(b"\0asm") && !matches!(source.trim_ascii_start().first(), Some(b'(' | b';')) {
         return Err(Error::NotWasm);
     }
     let mut builder = CodeBuilder::new(engine);
     let program = builder
-        .wasm_binary_or_text(source, Some(path))
+        .wasm_binary_or_text(source, path)
         .and_then(|builder| match builder.hint() {
             Some(CodeHint::Component) => builder.compile_component().map(Program::Component),
             _ => builder.compile_module().map(Program::Module),

@@ -1,7 +1,8 @@
 //! The process's one WebAssembly engine, with its compilation caches and limits.
 //!
 //! [`load`] compiles a file on a thread of its own. Create a store on [`engine`], give it a [`Limiter`], call
-//! `epoch_deadline_async_yield_and_update`, and run the guest inside [`preemptible`].
+//! `epoch_deadline_async_yield_and_update`, and run the guest inside [`preemptible`]. A synchronous guest uses
+//! `epoch_deadline_callback` and [`interruptible`] instead.
 //!
 //! # Cache format
 //!
@@ -16,9 +17,9 @@ mod limiter;
 
 use std::{io, path::PathBuf, sync::LazyLock};
 
-pub use compile::{Program, load};
+pub use compile::{Program, load, load_bytes};
 pub use disk_cache::default_cache_dir;
-pub use epoch::preemptible;
+pub use epoch::{interruptible, preemptible};
 pub use limiter::{Limiter, MemoryLimitError};
 use wasmtime::{Config, Engine};
 
