@@ -19,7 +19,7 @@ const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
     "container" ["image", "oci"] => qd_front_container::FRONT;
     "kube" => qd_front_kube::FRONT;
     "pod" => qd_front_pod::FRONT;
-    "build" => qd_front_build::FRONT, qd_front_diagnostics::FRONT;
+    "build" ["turbo"] => qd_front_build::FRONT, qd_front_diagnostics::FRONT;
     "worker" => qd_front_worker::FRONT;
     "logs" [
         "pipeline", "logs run", "logs validate", "logs replay", "logs test", "logs vrl", "logs tap", "logs top",

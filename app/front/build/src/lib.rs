@@ -11,6 +11,7 @@ pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::BuildCommands>(),
+        &cli::TURBO,
         &EarlyCommand::new(qd_build::run_early),
     ],
 );

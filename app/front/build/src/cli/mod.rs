@@ -2,6 +2,7 @@
 
 mod input;
 mod printer;
+mod turbo;
 
 use std::io::{IsTerminal, Write};
 use std::os::unix::{net::UnixStream, process::CommandExt};
@@ -18,6 +19,7 @@ use qd_os::text::escape_line;
 use sha2::{Digest, Sha256};
 
 use printer::Printer;
+pub(crate) use turbo::TURBO;
 
 const LOG_ORDERS: [&str; 3] = ["auto", "stream", "grouped"];
 const PANE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -76,6 +78,9 @@ pub(crate) struct BuildArgs {
     headless: bool,
     #[command(flatten)]
     options: BuildOptions,
+    /// Whether qd runs as `turbo`, which builds no BUCK targets and exits with a failed task's status.
+    #[arg(skip)]
+    is_turbo: bool,
 }
 
 #[derive(clap::Subcommand)]
@@ -87,11 +92,12 @@ pub(crate) enum BuildCommands {
 impl qd_command::Command for BuildCommands {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         let Self::Build(args) = self;
-        run(cli, &args)
+        run(Some(cli), &args)
     }
 }
 
-fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
+/// Runs the command. Without `cli`, there is no session and the build is headless.
+fn run(cli: Option<&Cli>, args: &BuildArgs) -> Result<(), Failure> {
     let start = args.cwd.as_deref().unwrap_or(".".as_ref());
     let directory = start
         .canonicalize()
@@ -100,7 +106,11 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
     request.has_terminal = std::io::stdout().is_terminal();
     let root = request.root().map_err(Failure::failed)?;
     let (is_buck, is_quiet) = (request.is_buck(), args.run || args.show_output);
-    if is_quiet && !is_buck {
+    if is_buck && args.is_turbo {
+        return Err(Failure::failed(
+            "BUCK targets are unsupported as `turbo`, which needs a turbo.json: use `qd build`",
+        ));
+    } else if is_quiet && !is_buck {
         return Err(Failure::usage(
             "--run and --show-output need a BUCK target, such as //app:main",
         ));
@@ -124,7 +134,9 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
         .clone()
         .or_else(|| std::env::var("TURBO_UI").ok().filter(|_| !is_buck));
     let is_streamed = matches!(ui.as_deref(), Some("stream" | "false" | "0"));
-    if pane::should_open(args.headless || args.json || is_quiet || is_streamed) {
+    if let Some(cli) = cli
+        && pane::should_open(args.headless || args.json || is_quiet || is_streamed)
+    {
         return run_in_pane(cli, &request, &root.display().to_string());
     }
     run_headless(request, args)
@@ -287,7 +299,10 @@ fn run_headless(mut request: BuildRequest, args: &BuildArgs) -> Result<(), Failu
     if let Some(error) = watch_error {
         return Err(Failure::failed(error));
     } else if !state.is_success() {
-        return Err(Failure::failed(""));
+        let codes = state.failed().filter_map(|task| task.result.exit_code);
+        let highest = codes.filter_map(|code| u8::try_from(code).ok()).max();
+        let status = highest.filter(|code| args.is_turbo && *code > 0).unwrap_or(1);
+        return Err(Failure::new(status, ""));
     }
     for target in targets.iter().filter(|_| args.show_output) {
         for path in &target.outputs {
