@@ -24,6 +24,8 @@ pub(crate) fn redact(json: &[u8], found: &[Span], is_secret_key: &dyn Fn(&str) -
     let text = Text(json);
     let (mut out, mut at) = (Vec::with_capacity(json.len()), 0);
     let (mut depth, mut secret_depth) = (0_usize, None);
+    // A span that starts in a string value and runs past it, after an unclosed quote, spares later keys and numbers.
+    let mut after_value = found;
     while let Some(&byte) = json.get(at) {
         if byte == b'"' {
             let string = values::quoted(text, at);
@@ -36,7 +38,11 @@ pub(crate) fn redact(json: &[u8], found: &[Span], is_secret_key: &dyn Fn(&str) -
             if secret_depth.is_some() && !is_key && !bytes.is_empty() {
                 out.extend_from_slice(MARKER.as_bytes());
             } else {
-                out.extend(replace(bytes, &whole_escapes(bytes, clip(found, string.clone()))));
+                let spans = if is_key { after_value } else { found };
+                out.extend(replace(bytes, &whole_escapes(bytes, clip(spans, string.clone()))));
+            }
+            if !is_key {
+                after_value = &found[found.partition_point(|span| span.start < string.end)..];
             }
             out.extend(json.get(string.end));
             at = string.end + 1;
@@ -53,7 +59,7 @@ pub(crate) fn redact(json: &[u8], found: &[Span], is_secret_key: &dyn Fn(&str) -
             }
             at = word.end;
             // A short number under a loosely matched key is a count: "max_tokens": 1024.
-            if clip(found, word).next().is_some() || secret_depth.is_some() && bytes.len() > MAX_COUNT_DIGITS {
+            if clip(after_value, word).next().is_some() || secret_depth.is_some() && bytes.len() > MAX_COUNT_DIGITS {
                 out.extend(format!("\"{MARKER}\"").bytes());
             } else {
                 out.extend_from_slice(bytes);

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use crate::{Redactor, clip, json, replace};
+use crate::Redactor;
 
 /// Bytes that are collected before they are scanned.
 const CHUNK: usize = 512 << 10;
@@ -44,18 +44,18 @@ impl<W: Write> RedactingWriter<W> {
     }
 
     fn write_until(&mut self, end: usize) -> io::Result<()> {
-        let found = self.redactor.find(&self.buffer[..end]);
+        let secrets = self.redactor.by_line(&self.buffer[..end]);
         let (mut out, mut at) = (Vec::with_capacity(end), self.written);
         for line in self.buffer[at..end].split_inclusive(|b| *b == b'\n') {
-            let spans: Vec<_> = clip(&found, at..at + line.trim_ascii_end().len()).collect();
-            at += line.len();
-            if spans.is_empty() {
-                out.extend_from_slice(line);
-                continue;
+            let range = at..at + line.len();
+            at = range.end;
+            match secrets.redact(range.clone()) {
+                Some(redacted) => {
+                    self.count.fetch_add(secrets.count(range) as u64, Ordering::Relaxed);
+                    out.extend(redacted);
+                }
+                None => out.extend_from_slice(line),
             }
-            self.count.fetch_add(spans.len() as u64, Ordering::Relaxed);
-            let as_json = line.starts_with(b"{").then(|| json::redact(line, &spans, &|_| false));
-            out.extend(as_json.flatten().unwrap_or_else(|| replace(line, &spans)));
         }
         self.written = end.min(CONTEXT);
         self.buffer.drain(..end - self.written);

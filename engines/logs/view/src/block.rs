@@ -7,10 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use qd_core::Record;
 use qd_logs_entry::internal::{
-    CONTINUES, EntryState, Level, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, decode, is_trace_line,
+    CONTINUES, EntryState, Level, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, is_trace_line,
 };
 
 use crate::holes::HoleMap;
+use crate::redaction::OffsetMap;
 use crate::split::Split;
 use crate::store::Store;
 
@@ -39,6 +40,8 @@ pub(crate) struct Lines {
     pub offset: u64,
     /// Converts that to an offset in the file.
     pub holes: Arc<HoleMap>,
+    /// Converts an index into `data` to a distance from `offset`. They differ after a redacted line.
+    pub shifts: OffsetMap,
     pub list: Vec<Line>,
     /// The source's length when this block was read.
     pub upto: u64,
@@ -58,6 +61,18 @@ impl Lines {
     pub(crate) fn bytes(&self, line: &Line) -> &[u8] {
         let start = line.start as usize;
         self.data.get(start..start + line.len as usize).unwrap_or(&[])
+    }
+
+    /// Returns the offsets of a line in the source, without its line ending.
+    #[inline]
+    pub(crate) fn store_range(&self, line: &Line) -> std::ops::Range<u64> {
+        let offset = |index| self.offset + u64::from(self.shifts.original(index));
+        offset(line.start)..offset(line.start + line.len)
+    }
+
+    /// Returns the number of the source's bytes that `data` stands for.
+    pub(crate) fn store_len(&self) -> u64 {
+        u64::from(self.shifts.original(self.data.len() as u32))
     }
 
     #[inline]
@@ -89,7 +104,7 @@ impl Lines {
         let next_block = LazyCell::new(|| Split::read(store, start + BLOCK..start + 2 * BLOCK, len).ok());
         let mut joined = Vec::new();
         let list = split.lines.iter().enumerate().map(|(n, line)| {
-            let offset = split.offset + u64::from(line.start);
+            let offset = split.store_offset(line);
             let around = || {
                 Some(
                     split.lines[n.checked_sub(1)?..]
@@ -109,7 +124,8 @@ impl Lines {
                     .flatten()
                     .flat_map(|next| next.texts(0, end));
                 let whole = reader.join(format, split.text(line), split.texts(n + 1, end).chain(beyond));
-                joined.extend(whole.map(|whole| (line.start - first, decode::text(&whole).into())));
+                let text = whole.map(|whole| crate::redaction::joined_text(store, &whole));
+                joined.extend(text.map(|text| (line.start - first, text)));
             }
             Line {
                 start: line.start - first,
@@ -125,6 +141,7 @@ impl Lines {
             profile: Arc::clone(&reader.profile),
             offset: split.offset + u64::from(first),
             holes: store.holes.map(),
+            shifts: split.shifts.starting_at(first),
             data: if list.is_empty() {
                 Bytes::new()
             } else {
@@ -217,7 +234,7 @@ impl Cacheable for Lines {
 
     fn extent(&self) -> Extent {
         Extent {
-            end: self.offset + self.data.len() as u64,
+            end: self.offset + self.store_len(),
             source_len: self.upto,
         }
     }

@@ -83,6 +83,7 @@ mod pretty;
 mod program;
 mod query;
 mod read_limit;
+mod redaction;
 pub mod remote;
 mod reorder;
 mod repeats;

@@ -159,6 +159,7 @@ impl Ring {
             upto: total,
             offset: block * BLOCK_RECORDS,
             holes: Arc::default(),
+            shifts: crate::redaction::OffsetMap::default(),
             carry: NONE,
             profile: Profile::plain(),
             data: Bytes::new(),

@@ -14,8 +14,8 @@ pub(crate) fn may_continue(lines: &Lines, next: Option<&Lines>) -> bool {
         // One line may cover the whole of the next block.
         None => {
             lines.records.is_empty()
-                && lines.data.len() as u64 > BLOCK
-                && lines.offset % BLOCK + lines.data.len() as u64 >= 2 * BLOCK
+                && lines.store_len() > BLOCK
+                && lines.offset % BLOCK + lines.store_len() >= 2 * BLOCK
         }
     }
 }

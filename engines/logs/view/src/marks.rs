@@ -172,7 +172,7 @@ impl View {
         Ok(lines.list.get(pos.line as usize).map(|line| MarkKey {
             device,
             inode,
-            offset: lines.holes.file_offset(lines.offset + u64::from(line.start)),
+            offset: lines.holes.file_offset(lines.store_range(line).start),
         }))
     }
 
@@ -195,7 +195,7 @@ impl View {
         let found = lines
             .list
             .iter()
-            .position(|line| lines.offset + u64::from(line.start) == offset);
+            .position(|line| lines.store_range(line).start == offset);
         Ok(found.map(|line| Pos {
             source: source.id,
             generation: index.generation,

@@ -48,7 +48,7 @@ impl SortedEntries {
         let lines = Lines::read(&self.store, &mut reader, block, self.len)?;
         let first_lines = lines.list.iter().filter(|line| line.format != CONTINUES);
         Ok(Vec::from_iter(
-            first_lines.map(|line| (line.time, lines.offset + u64::from(line.start))),
+            first_lines.map(|line| (line.time, lines.store_range(line).start)),
         ))
     }
 

@@ -57,6 +57,8 @@ pub struct Row {
     pub cut: bool,
     /// The byte offset in the source, which leaves out holes.
     pub(crate) store_offset: u64,
+    /// Its length in the source, which redaction does not change.
+    pub(crate) store_len: u32,
     pub(crate) bytes: Bytes,
     pub(crate) format: Option<Format>,
     pub(crate) record: Option<Record>,
@@ -68,12 +70,14 @@ impl Row {
     /// Returns the row of the line at `pos` in its block.
     pub(crate) fn new(source: &Source, lines: &Lines, pos: Pos, number: LineNumber) -> Option<Row> {
         let line = lines.list.get(pos.line as usize)?;
-        let store_offset = lines.offset + u64::from(line.start);
+        let in_store = lines.store_range(line);
+        let store_offset = in_store.start;
         Some(Row {
             pos,
             number,
             offset: lines.holes.file_offset(store_offset),
             store_offset,
+            store_len: (in_store.end - in_store.start) as u32,
             time: source.timestamp(line.time),
             level: severity(line.level),
             continues: line.format == CONTINUES,

@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) tail_only: Option<crate::tail_only::TailOnlyState>,
     /// See [`crate::View::limit_journals`].
     pub(crate) limits_journals: AtomicBool,
+    /// See [`crate::View::redact_with`].
+    pub(crate) redactor: std::sync::OnceLock<qd_redact::Redactor>,
     /// Held while sources are checked for growth and rotation.
     pub(crate) polling: Mutex<()>,
     /// The clock offset that new sources get, in nanoseconds.
@@ -112,6 +114,7 @@ impl Shared {
             is_for_following: false,
             tail_only: None,
             limits_journals: AtomicBool::new(false),
+            redactor: std::sync::OnceLock::new(),
             polling: Mutex::default(),
             default_clock: 0.into(),
             stream_retention: u64::MAX.into(),

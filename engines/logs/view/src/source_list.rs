@@ -46,6 +46,7 @@ impl Shared {
             encoding,
             records: None,
             may_follow: !self.is_for_queries,
+            redactor: self.redactor.get().cloned(),
             grown: Arc::new(move || {
                 if let Some(view) = view.upgrade() {
                     view.notify_growth();

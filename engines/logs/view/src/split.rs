@@ -9,6 +9,7 @@ use std::ops::Range;
 use memchr::memchr2;
 use qd_logs_entry::internal::LOOKAHEAD;
 
+use crate::redaction::{self, OffsetMap};
 use crate::store::Store;
 
 /// The maximum line length in bytes. Longer lines are truncated and flagged.
@@ -23,6 +24,8 @@ pub(crate) struct Split {
     /// The offset of `data` in the store.
     pub offset: u64,
     pub lines: Vec<RawLine>,
+    /// Converts an index into `data` to a distance from `offset`. They differ after a redacted line.
+    pub shifts: OffsetMap,
 }
 
 /// A line, as indices into [`Split::data`].
@@ -32,7 +35,7 @@ pub(crate) struct RawLine {
     /// The end without carriage returns.
     pub end: u32,
     /// The start of what follows.
-    next: u32,
+    pub next: u32,
     pub is_cut: bool,
 }
 
@@ -57,6 +60,7 @@ impl Split {
             data: Vec::new(),
             offset,
             lines: Vec::with_capacity(512),
+            shifts: OffsetMap::default(),
         };
         let (first, stop) = (
             (range.start - offset) as usize,
@@ -89,7 +93,16 @@ impl Split {
             }
             start = next;
         }
+        if let Some(redactor) = &store.redactor {
+            redaction::redact(&mut split, store, redactor)?;
+        }
         Ok(split)
+    }
+
+    /// Returns the offset of a line in the store.
+    #[inline]
+    pub(crate) fn store_offset(&self, line: &RawLine) -> u64 {
+        self.offset + u64::from(self.shifts.original(line.start))
     }
 
     /// Reads up to `count` more bytes. Returns whether the store has more.
@@ -111,7 +124,7 @@ impl Split {
     pub(crate) fn texts(&self, first: usize, end: u64) -> impl Iterator<Item = &[u8]> {
         let lines = self.lines[first..].iter();
         lines
-            .take_while(move |line| self.offset + u64::from(line.start) < end)
+            .take_while(move |line| self.store_offset(line) < end)
             .map(|line| self.text(line))
     }
 

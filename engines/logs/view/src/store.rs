@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use qd_logs_entry::internal::records::{self, RecordReader};
 use qd_logs_entry::internal::{SourceSettings, decode};
 use qd_logs_entry::{Error, Result};
+use qd_redact::Redactor;
 
 use crate::growing::{GrowingInput, RotatingFile};
 use crate::holes::Holes;
@@ -72,6 +73,8 @@ pub(crate) struct Store {
     len: AtomicU64,
     pub holes: Holes,
     pub spill: Option<Spill>,
+    /// The rules by which its lines are redacted as they are split.
+    pub redactor: Option<Redactor>,
 }
 
 impl Drop for Store {
@@ -105,6 +108,7 @@ pub(crate) struct UnpackOptions<'a> {
     /// Whether the growth of a file is wanted.
     pub may_follow: bool,
     pub grown: GrowthCallback,
+    pub redactor: Option<Redactor>,
 }
 
 /// The bytes from which a spool is filled.
@@ -190,6 +194,7 @@ impl Store {
             origin: Default::default(),
             modified: AtomicI64::new(modified(&meta)),
             spill: None,
+            redactor: unpacking.redactor,
         }))
     }
 
@@ -225,6 +230,7 @@ impl Store {
             encoding,
             records,
             grown,
+            redactor,
             ..
         } = unpacking;
         let spill = Spill {
@@ -249,6 +255,7 @@ impl Store {
             len: AtomicU64::new(0),
             holes: Holes::default(),
             spill: Some(spill),
+            redactor,
         });
         let mut output = SpoolWriter {
             store: Arc::downgrade(&store),

@@ -59,12 +59,9 @@ impl Tail {
             let (Some(lines), Some((_, done))) = (last, self.done.get_mut(&source.id)) else {
                 continue;
             };
-            let spans = lines
-                .list
-                .iter()
-                .map(|line| (lines.offset + u64::from(line.start), u64::from(line.len)));
-            let mut cut = spans.filter(|(start, length)| start < done && start + length >= *done);
-            *done = cut.next().map_or(*done, |(start, _)| start);
+            let mut spans = lines.list.iter().map(|line| lines.store_range(line));
+            let cut = spans.find(|span| span.start < *done && span.end >= *done);
+            *done = cut.map_or(*done, |span| span.start);
         }
     }
 
@@ -156,8 +153,8 @@ impl Tail {
                 });
             }
             for (n, line) in lines.list.iter().enumerate() {
-                let offset = lines.offset + u64::from(line.start);
-                let (end, time) = (offset + u64::from(line.len), source.timestamp(line.time));
+                let std::ops::Range { start: offset, end } = lines.store_range(line);
+                let time = source.timestamp(line.time);
                 if offset < *done {
                     continue;
                 }

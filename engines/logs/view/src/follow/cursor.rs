@@ -36,7 +36,7 @@ struct Checkpoint {
 
 /// Returns the offset after a row, counting one byte for its line end.
 fn row_end(row: &Row) -> u64 {
-    row.store_offset + row.bytes().len() as u64 + 1
+    row.store_offset + u64::from(row.store_len) + 1
 }
 
 fn entry_end(rows: &EntryRows) -> u64 {
@@ -229,7 +229,7 @@ impl Cursor {
         }
         let skipped = lines
             .list
-            .partition_point(|line| lines.offset + u64::from(line.start) < self.restart.1);
+            .partition_point(|line| lines.store_range(line).start < self.restart.1);
         for n in skipped..lines.list.len() {
             let pos = Pos {
                 source: self.source.id,
