@@ -19,6 +19,7 @@ mod kill;
 mod manual;
 mod parser;
 mod records;
+mod redact;
 mod remote;
 mod root;
 mod serve;
@@ -149,6 +150,9 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
             "configuration file {} not found",
             missing.display()
         )));
+    }
+    if let Some(result) = redact::run(&cli, &matches, &args) {
+        return result;
     }
     let Some(name) = matches.subcommand_name() else {
         return connect::open(&cli);

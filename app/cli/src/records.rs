@@ -11,6 +11,7 @@ use std::{
 use clap::Args;
 use qd_command::{
     Cli, Failure, control, filter,
+    guard::is_redacting,
     output::{self, print, print_stderr},
     remote::InputFile,
     rows, session,
@@ -120,6 +121,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     // The recording may predate a built-in rule or one of the user's.
     let config = qd_config::load(&cli.config_file()).config;
     let rules = match Redaction::with(config.redact.iter().map(String::as_str)) {
+        _ if let Some(redactor) = qd_command::redact::redactor() => Redaction::from(redactor),
         Err(e) if args.bundle.is_some() => return Err(Failure::failed(e)),
         rules => rules.unwrap_or_default(),
     };
@@ -174,7 +176,12 @@ fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Re
         limit,
         ..Query::default()
     };
-    let Some(mut records) = search(reader, query)? else {
+    let found = if is_redacting() {
+        search_redacted(reader, &query, rules)?
+    } else {
+        search(reader, query)?
+    };
+    let Some(mut records) = found else {
         return Ok(());
     };
     if records.is_empty() {
@@ -260,15 +267,42 @@ fn suggest_values(reader: &Reader, filter: &Filter) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the newest records that match after redaction. The index covers the stored text, so it is not used.
+fn search_redacted(reader: &Reader, query: &Query, rules: &Redaction) -> Result<Option<Vec<Record>>, Failure> {
+    let (since, until) = query.filter.window();
+    let all = Query::default();
+    let in_range = Query {
+        from: since.unwrap_or(all.from),
+        to: until.unwrap_or(all.to),
+        limit: usize::MAX,
+        ..all
+    };
+    search_until(reader, in_range, query.limit, |page| {
+        let mut redactor = RecordRedactor::default();
+        let redacted = page.iter().map(|record| redactor.redact(rules, record));
+        redacted.filter(|record| query.filter.matches(record)).collect()
+    })
+}
+
 /// Returns the newest matches, or `None` if standard output was closed during the search.
 fn search(reader: &Reader, query: Query) -> Result<Option<Vec<Record>>, Failure> {
+    search_until(reader, query, usize::MAX, |page| page)
+}
+
+/// As [`search`], but it keeps what `select` returns for each page, and stops once that is `limit` records.
+fn search_until(
+    reader: &Reader,
+    query: Query,
+    limit: usize,
+    select: impl Fn(Vec<Record>) -> Vec<Record>,
+) -> Result<Option<Vec<Record>>, Failure> {
     let (mut search, mut progress) = (Search::new(query, SearchOrder::NewestFirst), ProgressLine::default());
     let (started, mut pages, mut count) = (Instant::now(), Vec::new(), 0);
     loop {
-        let page = search.next_page(reader).map_err(failure)?;
+        let page = select(search.next_page(reader).map_err(failure)?);
         count += page.len();
         pages.push(page);
-        if search.is_done() {
+        if search.is_done() || count >= limit {
             return Ok(Some(pages.into_iter().rev().flatten().collect()));
         }
         if is_stdout_closed() {

@@ -11,6 +11,7 @@ pub mod guard;
 pub mod output;
 pub mod pane;
 mod process;
+pub mod redact;
 pub mod remote;
 pub mod rows;
 pub mod service;

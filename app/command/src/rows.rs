@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::{
     Failure,
     filter::{FilterArgs, JsonFields},
+    redact,
 };
 
 struct Row {
@@ -90,8 +91,8 @@ impl FilterArgs {
         let schema = (rows.iter()).fold(Schema::empty(), |schema, (row, _)| declare(schema, "", &row.json));
         // Without a row, no field is known to be wrong.
         let filter = self.compile(&if rows.is_empty() { schema.open() } else { schema })?;
-        rows.retain(|(row, _)| filter.matches(row));
-        rows.sort_by(|(a, _), (b, _)| filter.compare(a, b));
+        rows.retain(|(row, _)| redact::matches(&filter, row));
+        rows.sort_by(|(a, _), (b, _)| redact::compare(&filter, a, b));
         rows.truncate(row_limit(&filter));
         Ok(rows.into_iter().map(|(_, item)| item).collect())
     }
@@ -104,8 +105,8 @@ impl FilterArgs {
 
 /// Returns the items that match a compiled filter, in the order of `sort:` and up to `limit:`.
 pub fn select<'a, T: Fields>(filter: &Filter, items: &'a [T]) -> Vec<&'a T> {
-    let mut selected = Vec::from_iter(items.iter().filter(|item| filter.matches(*item)));
-    selected.sort_by(|a, b| filter.compare(*a, *b));
+    let mut selected = Vec::from_iter(items.iter().filter(|item| redact::matches(filter, *item)));
+    selected.sort_by(|a, b| redact::compare(filter, *a, *b));
     selected.truncate(row_limit(filter));
     selected
 }
@@ -141,7 +142,7 @@ impl StreamFilter {
 
     /// Returns whether an item is to be printed, and counts it.
     pub fn accepts(&mut self, item: &impl Fields) -> bool {
-        let is_accepted = self.remaining > 0 && self.filter.matches(item);
+        let is_accepted = self.remaining > 0 && redact::matches(&self.filter, item);
         self.remaining -= usize::from(is_accepted);
         is_accepted
     }

@@ -24,6 +24,12 @@ pub struct Redaction {
     redactor: Redactor,
 }
 
+impl From<Redactor> for Redaction {
+    fn from(redactor: Redactor) -> Self {
+        Self { redactor }
+    }
+}
+
 impl Redaction {
     /// Adds regular expressions to the built-in rules. A rule redacts its whole match, or only its groups if it has
     /// any. Fails on the first invalid regular expression.

@@ -8,7 +8,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use qd_command::{Cli, Failure, ResultExt, output::print_stderr};
+use qd_command::{Cli, Failure, ResultExt, output::print_stderr, redact};
 use qd_core::Severity;
 use qd_kit::now;
 use qd_logs_condition::AuditedFilter;
@@ -124,6 +124,21 @@ impl InputArgs {
         Ok(())
     }
 
+    /// Fails for the flags that reach secrets although the lines are redacted.
+    fn check_redactable(&self, reading: &ReadingArgs) -> Result<(), Failure> {
+        let mut filters = self.filter.iter().chain(&self.filter_out);
+        if filters.any(|text| qd_logs_condition::program(text).is_some()) {
+            return Err(redact::unsupported("VRL", "it can read the environment and files"));
+        }
+        if reading.get("encoding").is_some() {
+            return Err(redact::unsupported(
+                "--encoding",
+                "secrets are not recognised in a wrong encoding; set it under `logs` in the configuration",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the number of results that `--limit` (0 for all) and the filters' `limit:` allow. Fails if a filter has
     /// `sort:`, or an exclusion has `limit:`.
     pub(super) fn result_limit(&self, flag: usize) -> Result<Option<usize>, Failure> {
@@ -174,6 +189,12 @@ impl<'a> Input<'a> {
             View::for_queries
         };
         let view = create(options).map_err(Failure::failed)?;
+        if let Some(redactor) = redact::redactor() {
+            args.check_redactable(reading)?;
+            view.redact_with(redactor);
+            // A store would apply the terms to its documents, which have the secrets.
+            pushdown = pushdown.min(Pushdown::Range);
+        }
         view.set_extractors(reading.extractors()?);
         for path in args.paths.iter().filter(|path| !Location::has_scheme(path)) {
             match crate::services::reader(cli.fronts, path) {
