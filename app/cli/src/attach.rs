@@ -8,7 +8,7 @@ use std::{
 };
 
 use qd_client::{ClientError, Exit, Mouse, Options, Probe, Writer};
-use qd_command::{Cli, Failure, output::print};
+use qd_command::{Cli, Failure, guard, output::print};
 use qd_core::retry::RetryPolicy;
 use qd_proto::{Attach, AttachMode, CreateMode, ProtoError};
 use qd_sockets::{SocketDir, SocketError, SocketId};
@@ -178,11 +178,14 @@ impl Attachment {
         let layout = crate::serve::layout_for_server(cli).filter(|_| !remote && is_first);
         let layout = layout.map(|layout| (qd_session::LAYOUT_VARIABLE.to_owned(), layout.into_string().ok()));
         let view = (is_first && self.has_opened_view).then(|| (qd_session::VIEW_VARIABLE.to_owned(), None));
+        // Under the guard this client only watches, unless the variable tells a read-only session to let it type.
+        let is_limited = guard::is_read_only() && self.mode == AttachMode::Interactive;
+        let limit = is_limited.then(|| (guard::READ_ONLY_VARIABLE.to_owned(), None));
         let hello = Attach {
             size: qd_client::terminal_size(rustix::stdio::stdout()),
             caps,
-            mode: self.mode,
-            env: current_values(names).chain(layout).chain(view).collect(),
+            mode: if is_limited { AttachMode::ReadOnly } else { self.mode },
+            env: current_values(names).chain(layout).chain(view).chain(limit).collect(),
             tty: rustix::termios::ttyname(rustix::stdio::stdout(), Vec::new())
                 .ok()
                 .map(|n| n.to_string_lossy().into_owned()),
@@ -224,8 +227,9 @@ fn connect_remote(host: &mut Host, name: &str, create_mode: CreateMode, lost: u3
         ));
     }
     loop {
-        // Never create the session on a reconnect.
-        match host.connect(name, if lost > 0 { CreateMode::No } else { create_mode }) {
+        // Never create the session on a reconnect, or under the guard, which that host does not have.
+        let may_create = lost == 0 && !guard::is_read_only();
+        match host.connect(name, if may_create { create_mode } else { CreateMode::No }) {
             Ok(stream) => return Ok(stream),
             Err(ConnectError::Link(_)) if lost > 0 => std::thread::sleep(backoff.next_delay()),
             Err(ConnectError::Link(why) | ConnectError::Session(why)) => return Err(Failure::failed(why)),

@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_command::{
-    Cli, Failure, ResultExt, action,
+    Cli, Failure, ResultExt, action, guard,
     output::{self, print, print_stderr},
     pane::Launcher,
     remote::InputFile,
@@ -97,7 +97,9 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     let name = a.name.as_ref().or(cli.session.as_ref()).map_or("", String::as_str);
     if let Some((mut host, session)) = Host::parse(name, &a.remote_qd, cli)? {
         host.destination.options.clone_from(&a.ssh_option);
-        host.offer_install(Installer::from_args(a));
+        if !guard::is_read_only() {
+            host.offer_install(Installer::from_args(a));
+        }
         return attach_remote(cli, a, host, session, AttachMode::Interactive);
     }
     if a.install || a.install_from.is_some() {
@@ -173,6 +175,7 @@ fn attach_remote(
         .unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     qd_sockets::check_name(&name).map_err(Failure::usage)?;
     if a.create_background {
+        guard::check_change("creating a session on another host")?;
         return host.create_background(&name, create_mode);
     }
     require_terminal()?;

@@ -1,7 +1,7 @@
 //! Runs the commands that belong to no engine.
 
 use clap::Parser;
-use qd_command::{Cli, Command, Failure, FlagMeaning, ShortFlag, action, output::print};
+use qd_command::{Cli, Command, Failure, FlagMeaning, ShortFlag, action, guard, output::print};
 
 use crate::{
     cli::{PipeArgs, SessionCommand, StartupCommand, ToolCommand, UpgradeArgs},
@@ -35,6 +35,7 @@ impl Command for SessionCommand {
             Self::Edit { words } => action::run(cli, [vec!["edit".to_owned()], words].concat()),
             // zellij has `pipe` as an action too; it reads standard input, so it cannot run in the server.
             Self::Action { words } if words.first().is_some_and(|word| word == "pipe") => {
+                guard::check_change("`qd action pipe`")?;
                 events::pipe(cli, PipeArgs::parse_from(words))
             }
             Self::Action { words } => action::run(cli, words),

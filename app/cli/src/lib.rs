@@ -93,6 +93,9 @@ pub fn config_file() -> PathBuf {
 pub fn main(fronts: Fronts) -> ExitCode {
     let args = Vec::from_iter(std::env::args_os());
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
+        if let Err(failure) = guard::check_drop_in(drop_in) {
+            return exit_code(Err(failure));
+        }
         return (drop_in.run)(is_program, args[if is_program { 1 } else { 2 }..].to_vec());
     }
     if let Err(failure) = guard::flags::restart(&args) {
@@ -138,6 +141,7 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
         Failure::usage(missing.unwrap_or_else(|| error.exit()))
     })?;
     guard::flags::check_none_left(&matches)?;
+    let treatment = guard::check_command(fronts, &matches)?;
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     cli.fronts = fronts;
     cli.launcher = Some(&connect::LocalLauncher);
@@ -151,7 +155,7 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
             missing.display()
         )));
     }
-    if let Some(result) = redact::run(&cli, &matches, &args) {
+    if let Some(result) = redact::run(&cli, &matches, &args, treatment) {
         return result;
     }
     let Some(name) = matches.subcommand_name() else {

@@ -71,6 +71,7 @@ pub(crate) fn run_tool(cli: &Cli, spec: PaneSpec) -> Result<(), Failure> {
     let own_files = format!("/proc/{}/", std::process::id());
     if cli.fronts.kind(&spec.kind).is_some_and(|kind| kind.uses_root_view)
         && spec.args.values().all(|value| !value.contains(&own_files))
+        && !qd_command::guard::is_guarded()
         && qd_command::service::has_root_view()
     {
         let settings = spec.args.iter().map(|(key, value)| (key.as_str(), Some(value.clone())));

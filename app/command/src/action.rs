@@ -1,12 +1,13 @@
 //! `qd action`: checks an action, sends it to a session and prints the reply.
 
-use qd_mux::{Action, ActionError, Arg, ArgForm, ArgKind, Invocation};
+use qd_mux::{Action, ActionError, Arg, ArgForm, ArgKind, ConsoleOp, Invocation};
 use qd_proto::{ActionRequest, CallerEnvironment, Purpose, ServerMsg};
 use serde_json::Value;
 
 use crate::{
     Cli, Failure, control,
     filter::FilterArgs,
+    guard::{self, Access, Output},
     output::{self, print},
     session,
     words::{distance, is_destructive, sort_filter},
@@ -213,8 +214,27 @@ pub fn flags<const N: usize>(values: [(&str, Option<String>); N]) -> impl Iterat
         .filter_map(|(name, value)| Some(format!("--{name}={}", value?)))
 }
 
+/// Refuses an action that does more than read under `--read-only`, and one that writes a copy to a file under `--redact`.
+fn check_guards(words: &[String]) -> Result<(), Failure> {
+    if !guard::is_guarded() {
+        return Ok(());
+    }
+    let action = Invocation::parse(words).map_err(explain)?.action;
+    let subject = format!("`qd action {}`", action.name());
+    if qd_pane::guard::action_access(&action) != Access::Read {
+        guard::check_change(&subject)?;
+    }
+    match action {
+        Action::DumpScreen { path: Some(_), .. } | Action::Console(ConsoleOp::Export { .. }) => {
+            guard::check_output(&subject, Output::Exact)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Performs an action in the session, and passes its output to `print`.
 pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failure> {
+    check_guards(&words)?;
     let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
     let starts_program = Invocation::parse(&words).is_ok_and(|parsed| STARTING_ACTIONS.contains(&parsed.action.name()));

@@ -5,7 +5,11 @@ use std::io::IsTerminal;
 use qd_mux::{Direction, PaneSpec, side_for_view};
 use qd_tty::Size;
 
-use crate::{Cli, Failure, control, session};
+use crate::{
+    Cli, Failure, control,
+    guard::{self, Output},
+    session,
+};
 
 const NO_TOOLS: &str = "full-screen views are unsupported in this program";
 /// The processes and threads of a tool's client, server, recorder and engine.
@@ -25,9 +29,10 @@ pub trait Launcher: std::fmt::Debug + Sync {
     }
 }
 
-/// Returns true if a command was run on a session's terminal without `--headless`.
+/// Returns true if a command was run on a session's terminal without `--headless`. Under a guard, a command leaves the
+/// session as it is.
 pub fn should_open(headless: bool) -> bool {
-    !headless && session::current_session().is_some() && std::io::stdout().is_terminal()
+    !headless && !guard::is_guarded() && session::current_session().is_some() && std::io::stdout().is_terminal()
 }
 
 /// Joins the values of a list setting. An empty list leaves the setting out.
@@ -88,6 +93,7 @@ pub fn open_action(
 }
 
 /// Opens an engine pane with the settings that have a value. Outside a session, also creates one and attaches to it.
+/// Under a guard it is [`open_tool`], which changes no session.
 pub fn open(
     cli: &Cli,
     kind: &str,
@@ -95,6 +101,9 @@ pub fn open(
     name: Option<&str>,
     direction: Option<&str>,
 ) -> Result<(), Failure> {
+    if guard::is_guarded() {
+        return open_tool(cli, kind, settings);
+    }
     let (mut cli, current) = (cli.clone(), session::current_session());
     let launcher = cli.launcher.filter(|_| current.is_none());
     let session = cli
@@ -116,6 +125,7 @@ pub fn tool_shortage() -> Option<qd_os::tasks::TaskShortage> {
 /// Shows one view full screen on this terminal until `q`, and leaves nothing running. Fails with the view's error if it
 /// cannot be opened.
 pub fn open_tool(cli: &Cli, kind: &str, settings: &[(&str, Option<String>)]) -> Result<(), Failure> {
+    guard::check_output(&format!("the {kind} view"), Output::Interactive)?;
     let to_option = |(key, value): &(&str, Option<String>)| Some(((*key).to_owned(), value.clone()?));
     let spec = PaneSpec {
         kind: kind.to_owned(),

@@ -16,6 +16,7 @@ pub mod files;
 mod filter;
 mod form;
 pub mod format;
+pub mod guard;
 mod marks;
 mod mention;
 mod pane;

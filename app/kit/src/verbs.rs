@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use qd_mux::{Action, Arrange, Coordinates, FocusPolicy, Measure, OnExit, OpenRequest, PanePosition, PaneSpec};
 use qd_os::text::escape_line;
 
-use crate::{ActionSpec, Context, PaneEvent, View, mention::mentioned_files, service::ServiceRef};
+use crate::{ActionSpec, Context, PaneEvent, View, guard, mention::mentioned_files, service::ServiceRef};
 
 /// The longest name in a label or a tab's name, in characters.
 const MAX_NAME_CHARS: usize = 22;
@@ -316,6 +316,10 @@ impl<V: View> Context<V> {
             ActionSpec::new(keys, format!("{name}: {label}"), verb)
                 .short(word)
                 .hint(if verb == ServiceVerb::OpenTab { "map" } else { "manage" })
+                .require(
+                    verb.subcommand().is_none() || !guard::is_read_only(),
+                    guard::UNAVAILABLE,
+                )
                 .disabled(self.verb_blocker(verb.kind(), selected.service()))
                 .disabled(selected.disabled.as_deref())
                 .disabled(verb.subcommand().and(selected.read_only.as_deref()))

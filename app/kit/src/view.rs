@@ -8,7 +8,7 @@ use qd_tty::{InputEvent, KeyEvent, Rect, Size};
 
 use crate::{
     ActionSpec, Canvas, Chart, Choice, Column, Context, Cursor, Detail, Edited, FilterPrompt, Focus, Form, InputError,
-    Line, Prompt, Row, RowSource, Scroll, Sort, verbs::SelectedService,
+    Line, Prompt, Row, RowSource, Scroll, Sort, guard::Access, verbs::SelectedService,
 };
 
 /// One screen of a pane: a table, or content that the view draws itself.
@@ -139,6 +139,13 @@ pub trait View: Sized {
 
     /// Runs an action. An error appears in the status line.
     fn perform(&mut self, action: Self::Action, cx: &mut Context<Self>) -> Result<(), String>;
+
+    /// Returns whether an action reads or changes something. `qd --read-only` refuses all but [`Access::Read`].
+    ///
+    /// An action that only opens a pane reads, since the session checks that pane.
+    fn access(&self, action: &Self::Action) -> Option<Access> {
+        None
+    }
 
     // State
 

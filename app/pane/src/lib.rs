@@ -13,6 +13,7 @@ mod crash_test;
 pub mod culprit_log;
 mod front;
 mod frozen;
+pub mod guard;
 mod history;
 pub mod incident;
 mod kind;

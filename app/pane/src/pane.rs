@@ -44,6 +44,11 @@ pub trait Pane {
         Vec::new()
     }
 
+    /// Returns the labels of the actions that are not classified for `qd --read-only`. A test requires that there are none.
+    fn unclassified_actions(&self) -> Vec<String> {
+        self.actions().into_iter().map(|spec| spec.label.into_owned()).collect()
+    }
+
     /// Runs the one of [`Pane::actions`] with this label. Returns false if there is none.
     fn run_action(&mut self, _label: &str) -> bool {
         false

@@ -192,6 +192,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         ResourcePane::actions(self)
     }
 
+    fn unclassified_actions(&self) -> Vec<String> {
+        ResourcePane::unclassified_actions(self)
+    }
+
     fn run_action(&mut self, label: &str) -> bool {
         ResourcePane::run_action(self, label)
     }

@@ -10,6 +10,7 @@ mod companions;
 mod error;
 mod event_loop;
 mod files;
+mod guard;
 mod invocation;
 mod overlays;
 mod panes;

@@ -72,6 +72,22 @@ pub fn paths(args: &[OsString]) -> Vec<OsString> {
     low.positional.into_iter().skip(usize::from(has_pattern)).collect()
 }
 
+/// Returns the flag that makes a ripgrep command line run a program of the caller's choice, also if the configuration
+/// file has it. An invalid line runs none.
+pub fn program_flag(args: &[OsString]) -> Option<&'static str> {
+    let low = flags::read(args.to_vec(), &report::Report::new("rg")).ok()?;
+    let all = [("--pre", &low.pre), ("--hostname-bin", &low.hostname_bin)];
+    all.into_iter()
+        .find(|(_, program)| program.is_some())
+        .map(|(flag, _)| flag)
+}
+
+/// Returns the verb of a [`search`] command line that builds, watches or drops an index.
+pub fn index_change(args: &[OsString]) -> Option<&str> {
+    let verb = args.get(1).filter(|_| index::is_index_command(args))?.to_str()?;
+    (!["status", "audit", "--help"].contains(&verb)).then_some(verb)
+}
+
 fn ended(result: Result<u8, Error>, report: &report::Report) -> u8 {
     match result {
         Ok(code) => code,

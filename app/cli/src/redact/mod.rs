@@ -14,7 +14,11 @@ use std::{
 };
 
 use clap::ArgMatches;
-use qd_command::{Cli, Failure, ResultExt, guard::is_redacting, output, stop_signals};
+use qd_command::{
+    Cli, Failure, ResultExt,
+    guard::{Output, is_redacting},
+    output, stop_signals,
+};
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
 use signal_hook::{
     consts::SIGCHLD,
@@ -25,12 +29,15 @@ use relay::{Destination, Relay, Syntax};
 
 /// The ID of the process that redacts the output of its child.
 const RELAY_VARIABLE: &str = "QD_REDACT_RELAY";
-/// The commands whose output is a protocol. They redact the content themselves.
-const PROTOCOL_COMMANDS: [&str; 1] = ["mcp"];
 
 /// Runs the command line in a child whose output is redacted, and returns its result. Returns `None` if this process
 /// is to run the command: without the guard, or as that child.
-pub(crate) fn run(cli: &Cli, matches: &ArgMatches, args: &[OsString]) -> Option<Result<(), Failure>> {
+pub(crate) fn run(
+    cli: &Cli,
+    matches: &ArgMatches,
+    args: &[OsString],
+    treatment: Option<Output>,
+) -> Option<Result<(), Failure>> {
     if !is_redacting() {
         return None;
     }
@@ -43,9 +50,7 @@ pub(crate) fn run(cli: &Cli, matches: &ArgMatches, args: &[OsString]) -> Option<
         let _unchanged = set_parent_process_death_signal(Some(Signal::TERM));
         return None;
     }
-    let is_protocol = matches
-        .subcommand_name()
-        .is_some_and(|name| PROTOCOL_COMMANDS.contains(&name));
+    let is_protocol = treatment == Some(Output::Protocol);
     (!is_protocol).then(|| run_child(args, &redactor, output_syntax(matches)))
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_command::{
-    Cli, Failure,
+    Cli, Failure, guard,
     output::{self, print_stderr},
     remote::{self, FIND_QD},
     session::DEFAULT_SESSION,
@@ -21,7 +21,9 @@ const EXIT_INCOMPLETE: u8 = 3;
 
 /// Runs `qd WORDS` on each host of a location, one after the other.
 pub(crate) fn run(url: Url<'_>, words: &[String]) -> Result<(), Failure> {
-    let quoted = Vec::from_iter(words.iter().map(|word| shell_quote(word))).join(" ");
+    // A qd that does not know a guard fails, instead of running the command without it.
+    let guarded = Vec::from_iter(guard::flags().map(str::to_owned).chain(words.iter().cloned()));
+    let quoted = Vec::from_iter(guarded.iter().map(|word| shell_quote(word))).join(" ");
     let script = format!("{FIND_QD}; exec qd {quoted}");
     // ssh would otherwise consume the input of a script's loop.
     let reads_input = words.iter().any(|word| word == "pipe" || word == "-");

@@ -2,7 +2,7 @@
 
 mod diagnostics;
 
-use qd_command::{Cli, Commands, DropIn, Failure};
+use qd_command::{Cli, Commands, DropIn, Failure, guard};
 pub use qd_lint_cli::Allocator;
 use qd_pane::Front;
 
@@ -18,7 +18,12 @@ pub const FRONT: Front = Front::new(
 
 /// ruff installs its own logger and panic hook.
 const RUFF: DropIn = DropIn::new("ruff", Some("lint"), |is_ruff, arguments| {
-    qd_lint_cli::run(if is_ruff { "ruff" } else { "qd lint" }, arguments)
+    let name = if is_ruff { "ruff" } else { "qd lint" };
+    if guard::is_read_only() {
+        qd_lint_cli::run_read_only(name, arguments, |words| guard::refusal(&format!("`qd lint {words}`")))
+    } else {
+        qd_lint_cli::run(name, arguments)
+    }
 });
 
 #[derive(clap::Subcommand)]

@@ -13,6 +13,9 @@ pub use pane::log_options;
 use qd_command::Commands;
 use qd_pane::Front;
 
+/// The subject of the refusal under `qd --read-only`.
+const VRL_FILTER: &str = "a VRL filter, which can send requests,";
+
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
     &[pane::KIND],

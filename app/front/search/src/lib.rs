@@ -7,7 +7,7 @@ mod tasks;
 use std::{ffi::OsString, os::unix::process::CommandExt, path::PathBuf, sync::Arc};
 
 pub use pane::SearchPane;
-use qd_command::{Cli, Commands, DropIn, Failure};
+use qd_command::{Cli, Commands, DropIn, Failure, guard};
 use qd_pane::{Front, SessionSearch};
 use qd_search_live::{Files, ShellHistory};
 
@@ -44,7 +44,10 @@ const EVERYTHING: SessionSearch = SessionSearch::new(|registry, mut sources, pas
 
 /// qd's parser would take ripgrep's `-s` for `--session`.
 const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
-    if is_rg {
+    if let Err(failure) = check_read_only(is_rg, &arguments) {
+        qd_command::output::print_stderr(&failure.text);
+        failure.status.into()
+    } else if is_rg {
         qd_search::rg(arguments, "rg").into()
     } else if arguments.iter().any(is_remote) && qd_search::paths(&arguments).iter().any(is_remote) {
         // The fleet's front searches other hosts.
@@ -60,6 +63,18 @@ const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
         qd_search::search(arguments, "qd search").into()
     }
 });
+
+/// Refuses the flags that run a program, and changes of the index, under `qd --read-only`.
+fn check_read_only(is_rg: bool, arguments: &[OsString]) -> Result<(), Failure> {
+    if !guard::is_read_only() {
+        return Ok(());
+    }
+    if let Some(verb) = qd_search::index_change(arguments).filter(|_| !is_rg) {
+        return guard::check_change(&format!("`qd search index {verb}`"));
+    }
+    let name = if is_rg { "rg" } else { "qd search" };
+    qd_search::program_flag(arguments).map_or(Ok(()), |flag| guard::check_change(&format!("`{name} {flag}`")))
+}
 
 fn is_remote(argument: &OsString) -> bool {
     qd_command::remote::is_remote(argument.as_ref())

@@ -8,6 +8,7 @@ use super::{ResourcePane, rows_of, sorting::FIXED_ORDER};
 use crate::{
     ActionSpec, FilterPrompt, Form, InputError, Line, Prompt, Scroll, View,
     context::{DetailState, Modal},
+    guard::{self, Access},
     verbs::ServiceVerb,
 };
 
@@ -83,7 +84,11 @@ impl<V: View> ResourcePane<V> {
             .view
             .actions(cx)
             .into_iter()
-            .map(|own| own.map(Command::View))
+            .map(|mut own| {
+                // This reason comes first, since the user cannot remove it.
+                own.disabled = self.check_access(&own.action).err().or(own.disabled.take());
+                own.map(Command::View)
+            })
             .collect();
         all.extend(self.service_commands(&all));
         all.extend(movements());
@@ -185,6 +190,22 @@ impl<V: View> ResourcePane<V> {
         all
     }
 
+    /// Fails under `qd --read-only`, unless the view classifies the action as reading.
+    pub(super) fn check_access(&self, action: &V::Action) -> Result<(), String> {
+        if guard::is_read_only() && self.view.access(action) != Some(Access::Read) {
+            return Err(guard::UNAVAILABLE.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the labels of the view's current actions that [`View::access`] does not classify.
+    #[must_use]
+    pub fn unclassified_actions(&self) -> Vec<String> {
+        let all = self.view.actions(&self.cx).into_iter();
+        let unclassified = all.filter(|spec| self.view.access(&spec.action).is_none());
+        unclassified.map(|spec| spec.label.into_owned()).collect()
+    }
+
     /// Returns the verbs of the selection's service. A verb for which the view has an action in `own` runs that.
     fn service_commands(&self, own: &[ActionSpec<Command<V::Action>>]) -> Vec<ActionSpec<Command<V::Action>>> {
         let Some(selected) = self.view.selected_service(&self.cx) else {
@@ -278,7 +299,10 @@ impl<V: View> ResourcePane<V> {
 
     fn execute(&mut self, command: Command<V::Action>) -> Result<(), String> {
         match command {
-            Command::View(action) => self.view.perform(action, &mut self.cx)?,
+            Command::View(action) => {
+                self.check_access(&action)?;
+                self.view.perform(action, &mut self.cx)?;
+            }
             Command::Service(verb) => {
                 let selected = self.view.selected_service(&self.cx).ok_or("no service is selected")?;
                 self.cx.run_verb(verb, &selected)?;

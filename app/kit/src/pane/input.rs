@@ -226,6 +226,13 @@ impl<V: View> ResourcePane<V> {
 
     /// Returns whether the dialog is finished.
     fn submit_dialog(&mut self, modal: &mut Modal<V::Action>) -> bool {
+        if let Modal::Prompt(_, action) | Modal::Form(_, action) = &*modal
+            && let Err(error) = self.check_access(action)
+        {
+            self.view.cancel(action, &mut self.cx);
+            self.cx.error(error);
+            return true;
+        }
         let (result, prompt): (Result<(), InputError>, _) = match modal {
             Modal::Filter(filter) => (self.set_filter(filter.prompt.text()), &mut filter.prompt),
             Modal::TimePrompt(prompt) => (self.set_time_from(prompt.text()), prompt),

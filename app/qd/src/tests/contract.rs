@@ -139,7 +139,7 @@ fn draw(pane: &mut dyn Pane, size: Size, theme: &ResolvedTheme) -> Frame {
 }
 
 /// Presses keys, separated by blanks. A word that is not a key is pasted.
-fn press(pane: &mut dyn Pane, keys: &str) {
+pub(super) fn press(pane: &mut dyn Pane, keys: &str) {
     for word in keys.split(' ').filter(|word| !word.is_empty()) {
         pane.input(&match word.parse::<Chord>() {
             Ok(chord) => InputEvent::Key(KeyEvent::new(chord.key, chord.mods)),
@@ -201,7 +201,7 @@ fn open(factories: &PaneRegistry, kind: &str, dir: &Path) -> Box<dyn Pane> {
 }
 
 /// Runs a check on each kind of pane, and fails with the problems that it returns.
-fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String>)) {
+pub(super) fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String>)) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("a.log"), LOG).unwrap();
     std::fs::write(dir.path().join("kernel.log"), KERNEL_LOG).unwrap();

@@ -17,6 +17,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
 
 mod contract;
+mod guard;
 mod short_flags;
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use qd_core::{Wake, filter::FieldType};
-use qd_kit::{ActionSpec, Column, Form, Line, ResourcePane, Row, Tab, TimeCursor, View, line};
+use qd_kit::{ActionSpec, Column, Form, Line, ResourcePane, Row, Tab, TimeCursor, View, guard::Access, line};
 use qd_mux::PaneSpec;
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
@@ -160,6 +160,12 @@ impl View for ChoiceView {
             ),
             ActionSpec::new("r", "scan this machine again", Action::Rescan).hint("rescan"),
         ]
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Choose | Action::Rescan | Action::Submit => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -146,7 +146,7 @@ impl Clients {
             let text = if text.is_empty() { "{event} {title}" } else { text };
             self.notify(Level::Info, &fill_template(text, event), chrome);
         }
-        if let Some(run) = &hook.run {
+        if let Some(run) = hook.run.as_ref().filter(|_| !qd_kit::guard::is_read_only()) {
             let mut env = self.variables();
             for (k, v) in event.as_object().into_iter().flatten() {
                 env.push((format!("QD_{}", k.to_uppercase()), Some(plain(v).replace('\0', ""))));

@@ -20,6 +20,7 @@ use crate::{
     builtin::IdlePane,
     chrome::{Chrome, Level},
     error::Result,
+    guard,
     settings::Settings,
 };
 
@@ -61,6 +62,14 @@ impl Panes {
         self.callers.assign(id, &mut spec, settings.config());
         if settings.is_replay() {
             crate::replay::disarm(&mut spec);
+        }
+        // Nearly every layout has a shell, so this is no error.
+        if spec.kind == PaneSpec::TERMINAL
+            && !settings.is_replay()
+            && let Err(refusal) = guard::check_pane(&spec)
+        {
+            let placeholder = IdlePane::failed(&spec.kind, &refusal.to_string());
+            return Preparation::Later(Box::new(Slot::new(Box::new(placeholder), spec)), PaneState::Exited);
         }
         if is_set(&spec, PaneSpec::SUSPENDED) {
             let placeholder = IdlePane::waiting(&spec.kind, &default_title(&spec, settings));
@@ -109,6 +118,7 @@ impl Panes {
             let opener = self.registry.replay_opener(spec, size, outlet, replay.recording())?;
             return Ok(self.open_engine(id, opener, spec.clone(), settings));
         }
+        guard::check_pane(spec)?;
         self.check_options(spec)?;
         if spec.kind == PaneSpec::TERMINAL {
             return Ok(self.open_program(self.spawn_spec(id, spec, size, settings, variables), spec));

@@ -13,6 +13,7 @@ use std::{
 };
 
 use qd_core::Wake;
+use qd_kit::guard::is_read_only;
 use qd_mux::{LayoutSpec, Model};
 use qd_terminal::InheritedState;
 use qd_ui::{Role, bars::StatusItem};
@@ -158,6 +159,9 @@ impl Persistence {
         settings: &Settings,
         chrome: &mut Chrome,
     ) -> Option<LayoutSpec> {
+        if is_read_only() {
+            return None;
+        }
         let is_requested = settings.options().revive == RestorePolicy::Always;
         if !is_requested && (settings.options().layout.is_some() || !settings.config().serialize.is_on()) {
             return None;
@@ -186,7 +190,8 @@ impl Persistence {
 
     pub(crate) fn archive_soon(&mut self, settings: &Settings) {
         let config = settings.config();
-        if self.due.is_none() && config.serialize.is_on() && self.is_open && !settings.is_replay() {
+        let is_saved = config.serialize.is_on() && !settings.is_replay() && !is_read_only();
+        if self.due.is_none() && self.is_open && is_saved {
             let delay = if config.serialize_lines > 0 {
                 SAVE_DELAY_WITH_TEXT
             } else {
@@ -235,6 +240,9 @@ impl Persistence {
 
     /// Saves an ending session, or deletes its archive if its last pane was closed.
     pub(crate) fn archive_end(&self, has_panes: bool, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) {
+        if is_read_only() {
+            return;
+        }
         let is_kept = has_panes && !settings.is_replay() && settings.config().serialize.is_on();
         let saved = is_kept.then(|| SavedSession {
             ended: !self.was_terminated,

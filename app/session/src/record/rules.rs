@@ -68,6 +68,10 @@ impl Records {
         settings: &Settings,
         chrome: &mut Chrome,
     ) {
+        if qd_kit::guard::is_read_only() {
+            // A pipe writes to a file, a program, a store or a proxy.
+            model.rules_mut().retain(|rule| rule.kind != RuleKind::Pipe);
+        }
         if model.rules() == self.rules.started {
             return;
         }

@@ -15,6 +15,7 @@ use crate::{
     clients::Client,
     companions,
     error::{Error, Result},
+    guard,
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
     panes::{EXIT_NOT_STARTED, OutputPipe, is_gone},
@@ -231,6 +232,7 @@ impl Session {
         if self.settings.is_replay() && !replay::allows(&i.action) {
             return Err(Error::ReadOnly);
         }
+        guard::check_action(&i.action)?;
         if invocation::cwd_of(&mut i.action).is_some_and(|cwd| cwd.as_deref() == Some("")) {
             return Err("invalid --cwd: the path is empty".into());
         }

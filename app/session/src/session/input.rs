@@ -206,7 +206,8 @@ impl Session {
         }
     }
 
-    fn attach(&mut self, id: u32, attach: Attach) {
+    fn attach(&mut self, id: u32, mut attach: Attach) {
+        attach.mode = crate::guard::attach_mode(&attach);
         if attach.env.iter().any(|(name, _)| name == VIEW_VARIABLE) {
             self.outside_views.claim(id);
         }

@@ -326,7 +326,7 @@ impl Session {
             LayoutSpec::single(PaneSpec::default())
         });
         self.change_model(|model| model.open(&layout));
-        if !self.settings.is_temporary() {
+        if !self.settings.is_temporary() && !qd_kit::guard::is_read_only() {
             self.start_background_plugins();
         }
         if is_new {
@@ -549,6 +549,7 @@ impl Session {
             // A narrow bar drops items from the left, and the reason for its width should outlast the others.
             let position = if limiters.is_empty() { 0 } else { status.len() };
             status.splice(position..position, render::clients_status(attached, limiters.len()));
+            status.extend(crate::guard::status());
             status.extend(self.root.status());
             let mut bars = Bars::new(status, current, model, panes, records, &self.settings, &self.chrome);
             quit_label.into_iter().for_each(|label| bars.offer_quit(label));

@@ -14,6 +14,7 @@ use crate::{
     chrome::{Level, OpenOverlay, Purpose},
     error::Result,
     event_loop::Timeout,
+    guard,
     invocation::action_request,
     overlays::{
         confirm,
@@ -125,6 +126,14 @@ impl Session {
         if let Some(invocation) = purpose.action(&result) {
             self.run_invocation(client, &invocation);
             return;
+        }
+        let changed = match &purpose {
+            Purpose::RenameSession(_) | Purpose::EndSession(_) | Purpose::ForgetSession(_) => Some("managing sessions"),
+            Purpose::Leader => Some("choosing the leader key"),
+            _ => None,
+        };
+        if let Some(Err(error)) = changed.map(guard::check_change) {
+            return self.chrome.report(Level::Error, error);
         }
         match (purpose, result) {
             (Purpose::Kind, Submit::Pick { ids, .. }) => ids.iter().for_each(|id| self.choose_template(client, id)),
@@ -241,6 +250,9 @@ impl Session {
 
     /// Opens the configuration in the user's editor, after creating its directory.
     fn edit_config(&mut self, client: u32) {
+        if let Err(error) = guard::check_change("editing the configuration") {
+            return self.chrome.report(Level::Error, error);
+        }
         let path = self.settings.options().config_path.clone();
         let prepare = move || {
             if let Some(dir) = path.parent() {

@@ -18,6 +18,7 @@ use ruff_linter::{SuppressionKind, notify_user};
 use crate::{
     fix,
     options::{LOG_FLAGS, Options},
+    read_only::{self, Refusal},
     replace::SourceWriter,
     setup::set_up_ruff,
     sources::Project,
@@ -28,7 +29,7 @@ const PANIC_MESSAGE: &str = "Panic during linting indicates a bug in Ruff. If yo
     https://github.com/astral-sh/ruff/issues/new?title=%5BLinter%20panic%5D\n\n...with the relevant file contents, \
     the `pyproject.toml` settings, and the stack trace above, we'd be very appreciative!\n";
 
-pub(crate) fn run(options: Options<'_>) -> anyhow::Result<ExitStatus> {
+pub(crate) fn run(options: Options<'_>, refusal: Option<Refusal>) -> anyhow::Result<ExitStatus> {
     set_up_ruff(options.command_line(&["version"], &[LOG_FLAGS]))?;
     let project = Project::load(options)?;
     let settings = &project.config.settings;
@@ -45,6 +46,8 @@ pub(crate) fn run(options: Options<'_>) -> anyhow::Result<ExitStatus> {
         let command = CheckCommand::from_arg_matches(options.0)?;
         return ruff::check(command, GlobalConfigArgs::from_arg_matches(options.0)?);
     }
+    // The configuration file can ask for fixes too.
+    read_only::check(refusal, Some("check --fix"))?;
     if options.is_set("watch") {
         return watch(project);
     }

@@ -10,6 +10,7 @@ mod check;
 mod fix;
 mod format;
 mod options;
+mod read_only;
 mod replace;
 mod report;
 mod setup;
@@ -31,6 +32,7 @@ use rustix::process::{Resource, getrlimit};
 
 pub use allocator::Allocator;
 use options::Options;
+use read_only::Refusal;
 
 /// The stack that ruff gets with musl if `ulimit -s` is higher. It is address space only.
 const MAX_STACK_BYTES: usize = 256 << 20;
@@ -40,19 +42,31 @@ const MAX_STACK_BYTES: usize = 256 << 20;
 /// Call it once, before any thread or logger is started. It changes the process's panic hook and signal handling, exits
 /// on a usage error, and can overflow the stack on deeply nested code.
 pub fn run(name: &'static str, arguments: Vec<OsString>) -> ExitCode {
-    match parse_and_run(name, arguments) {
+    exit_code(parse_and_run(name, arguments, None))
+}
+
+/// Like [`run`], but writes no file, not even a cache. `refusal` returns the error for the words of a command that would.
+pub fn run_read_only(name: &'static str, arguments: Vec<OsString>, refusal: fn(&str) -> String) -> ExitCode {
+    exit_code(parse_and_run(name, arguments, Some(refusal)))
+}
+
+fn exit_code(result: anyhow::Result<ExitStatus>) -> ExitCode {
+    match result {
         _ if replace::has_failed() => ExitStatus::Error.into(),
         Ok(status) => status.into(),
         Err(error) => report(&error),
     }
 }
 
-fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result<ExitStatus> {
+fn parse_and_run(name: &'static str, arguments: Vec<OsString>, refusal: Option<Refusal>) -> anyhow::Result<ExitStatus> {
     let arguments = [name.into()].into_iter().chain(arguments);
     let arguments = argfile::expand_args_from(arguments, argfile::parse_fromfile, argfile::PREFIX)
         .context("Failed to read CLI arguments from files")?;
     let hint = format!("For help with a specific command, see: `{name} help <command>`.");
     let mut command = Args::command().bin_name(name).after_help(hint);
+    if refusal.is_some() {
+        command = read_only::without_cache(command);
+    }
     let has_controls = (arguments.iter()).any(|argument| argument.to_string_lossy().contains(char::is_control));
     let matches = match command.try_get_matches_from_mut(arguments) {
         Ok(matches) => matches,
@@ -64,8 +78,9 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
         Err(error) => error.exit(),
     };
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
+    read_only::check(refusal, read_only::find_change(&matches))?;
     let dispatch = move || match matches.subcommand().map(|(name, matches)| (name, Options(matches))) {
-        Some(("check", options)) if options.can_write() => check::run(options),
+        Some(("check", options)) if options.can_write() => check::run(options, refusal),
         Some(("format", options)) if options.can_write() => format::run(options),
         _ => ruff::run(parsed),
     };

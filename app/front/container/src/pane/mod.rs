@@ -20,7 +20,7 @@ use qd_container::{Command, Container, ContainerEngine, ContainerRow, DiskUsage,
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, TableAreas, View,
-    format, line, verbs::SelectedService,
+    format, guard::Access, line, verbs::SelectedService,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -157,7 +157,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
             "invalid `read-only` value `{read_only}`: expected true or false"
         ))
     };
-    let is_read_only = read_only.parse().map_err(invalid)?;
+    let is_read_only = read_only.parse::<bool>().map_err(invalid)? || qd_kit::guard::is_read_only();
     let handle = EngineGuard::start(context, endpoint.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?;
     let view = ContainerView {
         fronts: context.fronts,
@@ -271,6 +271,24 @@ impl View for ContainerView {
             CONTAINERS => self.action_specs(cx),
             _ => self.resource_actions(cx),
         }
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Resource(action) => action.access(),
+            Action::Logs
+            | Action::ProjectLogs
+            | Action::Why
+            | Action::CopyCommand
+            | Action::CopyId
+            | Action::Mark
+            | Action::MarkRange
+            | Action::Sort
+            | Action::Refresh
+            | Action::ShowNotices
+            | Action::TogglePreview => Access::Read,
+            Action::Shell | Action::Toolbox | Action::Confirm(_) | Action::Perform(..) => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

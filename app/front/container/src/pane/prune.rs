@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use qd_container::{PruneScope, Resource, ResourceKind};
-use qd_kit::{ActionSpec, Confirm, PaneEvent, line};
+use qd_kit::{ActionSpec, Confirm, PaneEvent, guard::Access, line};
 use qd_pane::Refused;
 use qd_ui::Role;
 
@@ -26,6 +26,15 @@ pub(super) enum ResourceAction {
     Remove(Vec<Resource>),
     CopyId,
     Refresh,
+}
+
+impl ResourceAction {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Preview { .. } | Self::CopyId | Self::Refresh => Access::Read,
+            Self::ConfirmPlan | Self::ConfirmSelected | Self::Remove(_) => Access::Change,
+        }
+    }
 }
 
 /// A running removal.

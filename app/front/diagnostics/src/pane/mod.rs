@@ -16,7 +16,7 @@ use qd_core::{
 use qd_diagnostics::{Diagnostic, Entry, SetState, Snapshot, Store};
 use qd_kit::{
     ActionSpec, Choice, Column, Detail, Field, FieldKind, FilterPrompt, InputError, Line, RowSource, Tab, View, format,
-    line,
+    guard::Access, line,
 };
 use qd_lint::LintCommand;
 use qd_mux::PaneSpec;
@@ -215,6 +215,15 @@ impl View for DiagnosticsView {
             all.push(ActionSpec::new("Enter", "show its findings", Action::ShowGroup(term)).hint("show"));
         }
         all
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::TogglePreview | Action::ShowGroup(_) | Action::Lint(LintCommand::Check | LintCommand::Rule(_)) => {
+                Access::Read
+            }
+            Action::Edit(_) | Action::Lint(_) | Action::Apply(_) => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -337,7 +337,7 @@ impl ConnectArgs {
     }
 
     pub(super) fn may_install(&self) -> Option<bool> {
-        (self.install || self.no_install).then_some(self.install)
+        (self.install || self.no_install || qd_command::guard::is_read_only()).then_some(self.install)
     }
 
     pub(super) fn settings(&self) -> Settings {

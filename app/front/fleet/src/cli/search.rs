@@ -3,7 +3,7 @@
 use std::{collections::HashMap, ffi::OsString, io::Write};
 
 use futures::StreamExt;
-use qd_command::{Failure, output};
+use qd_command::{Failure, guard, output};
 use qd_fleet::SearchRequest;
 use qd_ssh::Url;
 use serde_json::{Value, json};
@@ -142,7 +142,11 @@ pub(super) fn run(mut args: SearchArgs) -> Result<(), Failure> {
 /// Runs ripgrep's command line, whose paths are locations. The output has those locations for paths.
 pub(super) fn run_locations(mut arguments: Vec<String>) -> Result<(), Failure> {
     let (mut hosts, mut paths) = (HostArgs::default(), HashMap::<String, Vec<String>>::new());
-    for location in qd_search::paths(&Vec::from_iter(arguments.iter().map(OsString::from))) {
+    let line = Vec::from_iter(arguments.iter().map(OsString::from));
+    if let Some(flag) = guard::is_read_only().then(|| qd_search::program_flag(&line)).flatten() {
+        guard::check_change(&format!("`qd search {flag}`"))?;
+    }
+    for location in qd_search::paths(&line) {
         let location = location.to_string_lossy();
         let url = Url::parse(&location).filter(|url| !url.path.is_empty());
         let url = url.ok_or_else(|| {

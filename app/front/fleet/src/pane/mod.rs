@@ -158,6 +158,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let mut settings = Settings::new(PathBuf::from(qd_pane::executable()));
     (settings.is_interactive, settings.collectors) = (true, paths("collector"));
     settings.may_install = parse(spec, "install", str::parse)?;
+    if qd_kit::guard::is_read_only() {
+        settings.may_install = Some(false);
+    }
     settings.uses_sudo = parse(spec, "sudo", str::parse)?.unwrap_or(false);
     settings.parallel =
         parse(spec, "parallel", str::parse::<std::num::NonZeroU16>)?.map_or(settings.parallel, |n| n.get().into());

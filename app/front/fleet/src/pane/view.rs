@@ -10,7 +10,8 @@ use qd_fleet_collector::{
     protocol::{LogOutput, LogQuery},
 };
 use qd_kit::{
-    ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format, line,
+    ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
+    guard::Access, line,
 };
 use qd_pane::SessionHooks;
 use qd_tty::Size;
@@ -202,6 +203,25 @@ impl View for FleetView {
 
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         self.list_actions(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Describe
+            | Action::Why(..)
+            | Action::Logs(_)
+            | Action::Compare(_)
+            | Action::Entries(_)
+            | Action::Mark(_)
+            | Action::MarkListed
+            | Action::Copy(_)
+            | Action::ChooseLogs
+            | Action::Notes
+            | Action::Refresh
+            | Action::Sudo(_)
+            | Action::Answer => Access::Read,
+            Action::Attach(_) | Action::Shells(_) | Action::Install => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use qd_core::{Fields, Filter, Schema, Timestamp, ValueRef, Wake, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Canvas, Column, Detail, Field, FieldKind, InputError, Line, Row, Tab, TableAreas, View, format, line,
+    ActionSpec, Canvas, Column, Detail, Field, FieldKind, InputError, Line, Row, Tab, TableAreas, View, format,
+    guard::Access,
+    line,
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
 };
@@ -324,6 +326,13 @@ impl View for FilesView {
                 .hint("newer")
                 .require(self.base > 0, "this is the last change"),
         ]
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::TogglePreview | Action::Older | Action::Newer => Access::Read,
+            Action::Edit | Action::Revert => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use qd_core::{Handle, TimeContext, Timestamp};
 use qd_kit::{
     ActionSpec, Canvas, Cursor, Focus, Line, Tab, View,
+    guard::Access,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_map_view::{Direction, ServiceMap};
@@ -74,6 +75,12 @@ impl View for MapView {
         let all = [details, store].into_iter().chain(moves).chain([centre]);
         all.map(|spec| spec.require(member.is_some(), "the map is empty"))
             .collect()
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Move(_) | Action::ShowDetails | Action::OpenTab | Action::GoToStore => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

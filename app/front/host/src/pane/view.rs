@@ -7,7 +7,7 @@ use qd_diagnosis::{Coverage, text};
 use qd_host_tables::{Item, Query, Row as TableRow, Sort, Table};
 use qd_kit::{
     ActionSpec, Canvas, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, TableAreas, View,
-    format, line,
+    format, guard::Access, line,
 };
 use qd_pane::view::no_match_text;
 use qd_tty::{Rect, Size};
@@ -138,6 +138,28 @@ impl View for HostView {
 
     fn selected_service(&self, cx: &Context) -> Option<qd_kit::verbs::SelectedService> {
         self.row_service(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Describe
+            | Action::FollowTop
+            | Action::ShowEnded
+            | Action::Sort
+            | Action::ToggleTree
+            | Action::ShowPanel(_)
+            | Action::ShowNotices
+            | Action::ShowConnections
+            | Action::Copy(_)
+            | Action::ShowProcess(_)
+            | Action::ShowMembers(..)
+            | Action::ShowSockets(_)
+            | Action::OpenLogs(_)
+            | Action::OpenPane(..) => Access::Read,
+            Action::EditFile | Action::ChooseSignal(_) | Action::ConfirmSignal(..) | Action::SendSignal(..) => {
+                Access::Change
+            }
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -7,6 +7,7 @@ use qd_core::{Timestamp, Wake};
 use qd_host_model::with_fields;
 use qd_kit::{
     ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View,
+    guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
 };
@@ -255,6 +256,12 @@ impl View for WhyView {
         let cause = self.cause.clone().filter(|_| matches!(self.state, State::Finished(_)));
         let target = || crate::selection::from_target(self.question.target.as_ref()?, self.start_ticks);
         Some(cause.or_else(target)?.without(ServiceVerb::Why))
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Run | Action::Stop | Action::EditTarget | Action::Copy => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -9,7 +9,7 @@ use qd_core::{Filter, Handle, Policy, Record, Timestamp};
 use qd_kernel::{Entry, EntryBuffer, KernelEngine, KernelStatus, Snapshot, Source};
 use qd_kit::{
     ActionSpec, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View,
-    format, line,
+    format, guard::Access, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -162,6 +162,12 @@ impl View for KernelView {
             actions.push(action.require(entry.is_none_or(|entry| entry.id >= oldest), "those lines are too old"));
         }
         actions
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::ShowStatus | Action::ShowInLog | Action::Copy | Action::Reload => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

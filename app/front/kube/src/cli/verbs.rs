@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use qd_command::Failure;
+use qd_command::{Failure, guard};
 
 use super::KubeArgs;
 
@@ -49,6 +49,15 @@ impl Verb {
             name.split(' ').eq(own).then_some((*verb, operands))
         });
         matching.unwrap_or((Self::Get, words))
+    }
+
+    fn is_changing(self) -> bool {
+        match self {
+            Self::Get | Self::Findings | Self::Describe | Self::Logs | Self::Top | Self::Status | Self::History => {
+                false
+            }
+            Self::Exec | Self::Scale | Self::Cordon | Self::Uncordon | Self::Restart | Self::Undo => true,
+        }
     }
 
     pub(super) fn as_str(self) -> &'static str {
@@ -198,7 +207,14 @@ pub(super) fn check_flags(verb: Verb, args: &KubeArgs) -> Result<(), Failure> {
             verb.as_str()
         )));
     }
-    if args.read_only && [Exec, Scale, Cordon, Uncordon, Restart, Undo].contains(&verb) {
+    let subject = format!("`qd kube {}`", verb.as_str());
+    if verb.is_changing() {
+        guard::check_change(&subject)?;
+    }
+    if verb == Verb::Exec {
+        guard::check_output(&subject, guard::Output::Exact)?;
+    }
+    if args.read_only && verb.is_changing() {
         return Err(Failure::failed(format!(
             "refused: `{}` is not allowed with --read-only",
             verb.as_str()

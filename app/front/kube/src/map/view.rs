@@ -3,7 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_kit::{
-    ActionSpec, Canvas, Confirm, Cursor, Focus, Line, Tab, View, line,
+    ActionSpec, Canvas, Confirm, Cursor, Focus, Line, Tab, View,
+    guard::Access,
+    line,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_kube::{
@@ -309,6 +311,13 @@ impl View for MapView {
             Action::Refresh,
         ));
         all
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Move(_) | Action::Evidence | Action::Logs | Action::Why | Action::Refresh => Access::Read,
+            Action::PlanRestart | Action::Restart => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

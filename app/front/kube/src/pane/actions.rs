@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use qd_core::supervise::PendingReply;
-use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt};
+use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt, guard::Access};
 use qd_kube::{Change, Command, Error, HELM_RELEASES, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
 use qd_kube_client::ClusterRef;
 use qd_mux::{OnExit, PaneSpec};
@@ -45,6 +45,38 @@ pub(crate) enum Action {
     CloseSheet,
     ShowDrain,
     CancelDrain,
+}
+
+impl Action {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Pick
+            | Self::Run(
+                _,
+                Operation::Describe
+                | Operation::FindPods
+                | Operation::FindLogs(..)
+                | Operation::FollowLogs(..)
+                | Operation::FindOwner
+                | Operation::ListRevisions
+                | Operation::RevealSecret,
+            )
+            | Self::Ask(Question::Kind | Question::Namespace | Question::Selector)
+            | Self::Logs(_)
+            | Self::Why
+            | Self::Mark
+            | Self::Sort
+            | Self::ShowFailing
+            | Self::CopyName
+            | Self::Reconnect
+            | Self::ShowReleases
+            | Self::CloseSheet
+            | Self::ShowDrain => Access::Read,
+            Self::Run(..) | Self::AskDelete | Self::Delete(..) | Self::Ask(_) | Self::Login | Self::CancelDrain => {
+                Access::Change
+            }
+        }
+    }
 }
 
 /// The subject of a prompt.

@@ -15,7 +15,9 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Cursor, Detail, Field, FieldKind, FilterPrompt, Focus, InputError, Line, Row,
-    RowSource, Scroll, Tab, TableAreas, View, format, line,
+    RowSource, Scroll, Tab, TableAreas, View, format,
+    guard::Access,
+    line,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_kube::{
@@ -144,11 +146,11 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     Ok(Box::new(open_resources(context, spec)?))
 }
 
-/// Parses the option `read-only`.
+/// Parses the option `read-only`, which `qd --read-only` implies.
 pub(crate) fn is_read_only(spec: &PaneSpec) -> Result<bool, Refused> {
     let value = option(spec, "read-only").unwrap_or("false");
     let invalid = |_| Refused(format!("invalid `read-only` value `{value}`: expected true or false"));
-    value.parse().map_err(invalid)
+    Ok(value.parse::<bool>().map_err(invalid)? || qd_kit::guard::is_read_only())
 }
 
 /// Starts the engine. The companions in a workload's tab record no events, since each would repeat those of the others.
@@ -362,6 +364,10 @@ impl View for KubeView {
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         self.action_specs(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(action.access())
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -218,6 +218,14 @@ impl Pane for ClusterPane {
         all
     }
 
+    fn unclassified_actions(&self) -> Vec<String> {
+        [
+            self.resources.unclassified_actions(),
+            self.problems.unclassified_actions(),
+        ]
+        .concat()
+    }
+
     fn run_action(&mut self, label: &str) -> bool {
         if label == SHOW_PROBLEMS {
             self.show_problems();

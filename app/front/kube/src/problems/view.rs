@@ -9,7 +9,9 @@ use std::{
 use qd_core::Severity;
 use qd_diagnosis::{Verdict, diagnose};
 use qd_kit::{
-    ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line,
+    ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format,
+    guard::Access,
+    line,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
@@ -320,6 +322,19 @@ impl View for ProblemsView {
         all.push(on_row(spec("y", "copy the problem and its evidence", Action::Copy)));
         all.push(spec("r", "refresh: reconnect and check now", Action::Refresh).hint("refresh"));
         all
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::GoToObject
+            | Action::ShowObjects
+            | Action::ReadDetails
+            | Action::Why
+            | Action::Logs
+            | Action::Copy
+            | Action::Refresh => Access::Read,
+            Action::Restart => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

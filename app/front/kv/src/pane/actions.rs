@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use qd_kit::{ActionSpec, Confirm, Context, Prompt, format};
+use qd_kit::{ActionSpec, Confirm, Context, Prompt, format, guard::Access};
 use qd_kv_view::{
     Action as Admin, Backend, CanWrite, ClusterStatus, Command, Confirmation, Keyspace, NodeId, NodeState, Region,
     RegionId, Role, Verb, Writes,
@@ -48,6 +48,37 @@ pub(super) enum Action {
     Send(Command),
     /// Writes a key without confirmation.
     Write(Box<Write>),
+}
+
+impl Action {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Open
+            | Self::Expand
+            | Self::Collapse
+            | Self::ToggleDetail
+            | Self::ToggleTree
+            | Self::ToggleWatch
+            | Self::NextFormat
+            | Self::Refresh
+            | Self::CopyName
+            | Self::CopyValue
+            | Self::ConfigureTls
+            | Self::ShowVerdict
+            | Self::SetKeyspace(_)
+            | Self::Prompt(Input::Prefix | Input::User | Input::Password) => Access::Read,
+            Self::Edit
+            | Self::Delete
+            | Self::Undo
+            | Self::EnableWrites
+            | Self::ProposeReclaim
+            | Self::Reclaim
+            | Self::Prompt(_)
+            | Self::Propose(_)
+            | Self::Send(_)
+            | Self::Write(_) => Access::Change,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]

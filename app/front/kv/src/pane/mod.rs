@@ -26,7 +26,7 @@ use std::{
 use qd_core::{Handle, Timestamp, Wake, WakeGuard, WatchCell};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Column, Context, Detail, Edited, FilterPrompt, Form, InputError, Line, Row, Tab,
-    TableAreas, View, format, line, verbs::SelectedService,
+    TableAreas, View, format, guard::Access, line, verbs::SelectedService,
 };
 use qd_kv_view::{Backend, CanWrite, Cluster, ClusterStatus, CommandError, Keyspace, MAX_LEASES, Observations, Writes};
 use qd_mux::PaneSpec;
@@ -259,6 +259,10 @@ impl View for KvView {
 
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         self.list_actions(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(action.access())
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

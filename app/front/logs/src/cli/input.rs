@@ -212,6 +212,9 @@ impl<'a> Input<'a> {
         let mut audits = Vec::new();
         for (kind, texts) in [(FilterKind::In, &args.filter), (FilterKind::Out, &args.filter_out)] {
             for text in texts {
+                if qd_logs_condition::program(text).is_some() {
+                    qd_command::guard::check_change(crate::VRL_FILTER)?;
+                }
                 let predicate: SharedPredicate = if let Some(result) = qd_logs_patterns::compile_filter(text, &started)
                 {
                     result

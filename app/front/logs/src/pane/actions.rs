@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use qd_core::Severity;
-use qd_kit::{ActionSpec, Confirm, Scroll};
+use qd_kit::{ActionSpec, Confirm, Scroll, guard::Access};
 use qd_logs_view::{ExportFormat, FilterKind, MAX_FILTERS};
 
 use super::{
@@ -66,6 +66,68 @@ pub(super) enum Action {
     HideByField,
     Remove,
     DeleteSavedView(String),
+}
+
+impl Action {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Prompt(
+                Input::Filter(_)
+                | Input::Time
+                | Input::Line
+                | Input::Percent
+                | Input::NewSince
+                | Input::Clock(_)
+                | Input::Sql
+                | Input::Open
+                | Input::Extract
+                | Input::RemoveExtractor,
+            )
+            | Self::ShowPanel(_)
+            | Self::Describe(_)
+            | Self::ToggleFollow
+            | Self::Sideways(_)
+            | Self::Jump(..)
+            | Self::RepeatJump
+            | Self::History(_)
+            | Self::FilterByField
+            | Self::ShowRequest
+            | Self::InvertFilter
+            | Self::ClearLast
+            | Self::ShiftLevel(_)
+            | Self::ChooseColumns
+            | Self::ClearColumns
+            | Self::CycleTimes
+            | Self::ToggleWrap
+            | Self::ToggleRaw
+            | Self::Sort
+            | Self::Undo
+            | Self::PreviousView
+            | Self::ListSavedViews
+            | Self::ToggleHistogram
+            | Self::Histogram(_)
+            | Self::Pattern(_)
+            | Self::Fields(_)
+            | Self::ToggleMark
+            | Self::MarkRange
+            | Self::Copy(_)
+            | Self::CopyAll(_)
+            | Self::CopyResult
+            | Self::StopJob
+            | Self::Reopen
+            | Self::Choose
+            | Self::HideByField
+            | Self::Remove => Access::Read,
+            Self::Prompt(Input::Export | Input::SaveView | Input::Comment(_) | Input::Tags(_))
+            | Self::ToggleBookmark
+            | Self::Comment
+            | Self::Tag
+            | Self::Overwrite(_)
+            | Self::Edit
+            | Self::Shell
+            | Self::DeleteSavedView(_) => Access::Change,
+        }
+    }
 }
 
 /// A direction in the log or in the jump history.

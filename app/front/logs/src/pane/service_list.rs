@@ -12,6 +12,7 @@ use qd_core::{Wake, filter::FieldType};
 use qd_kit::{
     ActionSpec, Column, Detail, Line, Row, Tab, View, field,
     format::{clock, plural, severity_role},
+    guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
 };
@@ -212,6 +213,12 @@ impl View for ServiceList {
             on_row("E", "open only its errors", Action::OpenErrors).hint("errors"),
             ActionSpec::new("r", "refresh the services", Action::Refresh),
         ]
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::OpenLog | Action::OpenErrors | Action::Refresh => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -10,6 +10,7 @@ use qd_kit::{
     ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
     Scroll, Tab, TableAreas, View,
     format::{grouped, plural},
+    guard::Access,
     line, now,
     verbs::SelectedService,
 };
@@ -84,6 +85,10 @@ impl View for LogView {
             FIELDS | COMPARE => self.fields_actions(cx),
             _ => self.action_list(cx),
         }
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(action.access())
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

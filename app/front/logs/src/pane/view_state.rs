@@ -1,7 +1,7 @@
 //! The filters, level, search and layout, and the undo history of their changes.
 
 use qd_core::{Severity, filter::Diagnostic};
-use qd_kit::now;
+use qd_kit::{guard, now};
 use qd_logs_view::{FilterKind, Pattern, SavedFilters, SharedPredicate, Snapshot};
 use qd_pane::Refused;
 
@@ -106,6 +106,17 @@ pub(super) struct UndoHistory {
 
 /// Compiles a filter, which may be VRL or have `@pattern` terms, and returns it with any warnings.
 pub(super) fn compile_filter(text: &str) -> Result<(SharedPredicate, Vec<Diagnostic>), Vec<Diagnostic>> {
+    if guard::is_read_only() && qd_logs_condition::program(text).is_some() {
+        return Err(vec![Diagnostic {
+            span: qd_core::filter::Span {
+                start: 0,
+                end: text.len(),
+            },
+            level: qd_core::filter::Level::Error,
+            message: guard::refusal(crate::VRL_FILTER),
+            suggestions: Vec::new(),
+        }]);
+    }
     match qd_logs_patterns::compile_filter(text, &now()) {
         Some(result) => Ok((result?, Vec::new())),
         None => qd_logs_condition::compile(text, &now()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use qd_kit::{ActionSpec, Confirm, Prompt, format};
+use qd_kit::{ActionSpec, Confirm, Prompt, format, guard::Access};
 use qd_pane::{PaneEvent, Refused};
 use qd_search_live::{Field, Query, engine::Command};
 
@@ -46,6 +46,42 @@ pub(super) enum SearchAction {
     Load(Query),
     ConfirmDelete(String),
     Delete(String),
+}
+
+impl SearchAction {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::OpenOrFold
+            | Self::Open
+            | Self::Edit(_)
+            | Self::ChangeQuery(_)
+            | Self::ChangeDirectory
+            | Self::Clear
+            | Self::History { .. }
+            | Self::SearchAgain
+            | Self::NextFile { .. }
+            | Self::Fold
+            | Self::FoldAll
+            | Self::SetContext(_)
+            | Self::Preview
+            | Self::Mark
+            | Self::MarkRange
+            | Self::Copy(_)
+            | Self::CopyCommand
+            | Self::Show(_)
+            | Self::Load(_) => Access::Read,
+            Self::ToShell(_)
+            | Self::NewShell
+            | Self::Replace
+            | Self::ToggleChange
+            | Self::ConfirmReplace
+            | Self::Apply(_)
+            | Self::Undo
+            | Self::Save
+            | Self::ConfirmDelete(_)
+            | Self::Delete(_) => Access::Change,
+        }
+    }
 }
 
 impl SearchView {

@@ -27,7 +27,7 @@ use qd_core::{
 };
 use qd_kit::{
     ActionSpec, Canvas, Column, Field as FormField, FieldKind, InputError, Line, ResourcePane, Row, Scroll, Tab, View,
-    format,
+    format, guard::Access,
 };
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{
@@ -295,6 +295,10 @@ impl View for SearchView {
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<SearchAction>> {
         self.action_list(cx)
+    }
+
+    fn access(&self, action: &SearchAction) -> Option<Access> {
+        Some(action.access())
     }
 
     fn perform(&mut self, action: SearchAction, cx: &mut Context) -> Result<(), String> {

@@ -97,6 +97,7 @@ impl Pane for SearchPane {
         fn is_dead(&self) -> bool;
         fn screen_text(&self) -> String;
         fn home(&self) -> Mode;
+        fn unclassified_actions(&self) -> Vec<String>;
         fn prompts(&self) -> bool;
         fn hints(&self) -> Vec<(String, String)>;
         fn due(&self) -> Option<Instant>;

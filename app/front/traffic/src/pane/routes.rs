@@ -12,6 +12,7 @@ use qd_diagnosis::Endpoint;
 use qd_kit::{
     ActionSpec, Canvas, Column, Focus, Line, Row, Tab, TableAreas, View,
     format::{self, filter_value},
+    guard::Access,
     line,
     service::ServiceRef,
     verbs::SelectedService,
@@ -251,6 +252,12 @@ impl View for RoutesView {
                 .require(self.shown.is_some(), "no listener was found"),
             ActionSpec::new("r", "restart the measurement", Action::Restart),
         ]
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::ShowRequests | Action::Restart => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

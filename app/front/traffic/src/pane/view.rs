@@ -6,6 +6,7 @@ use qd_flows::{FlowBrowser, LIVE, selected_flow};
 use qd_kit::{
     ActionSpec, Chart, Choice, Detail, FilterPrompt, Form, InputError, Line, Row, RowSource, Tab, Unit, View,
     format::{filter_value, grouped, plural},
+    guard::Access,
     line,
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
@@ -137,6 +138,14 @@ impl View for TrafficView {
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         self.action_specs(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Flow(action) => action.access(),
+            Action::Open | Action::NewTab(..) | Action::Copy(_) | Action::Restart | Action::Submit => Access::Read,
+            Action::Proxy(_) => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use qd_core::filter::FieldType::{self, Bytes, Keyword, Number, Text};
 use qd_kit::{
-    ActionSpec, Canvas, Column, Detail, Form, Line, Row, Tab, TableAreas, View, field, format, indent, line, row_at,
+    ActionSpec, Canvas, Column, Detail, Form, Line, Row, Tab, TableAreas, View, field, format,
+    guard::Access,
+    indent, line, row_at,
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
 };
@@ -158,6 +160,13 @@ impl View for GuestsView {
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         actions::specs(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Open | Action::Log(_) | Action::Rescan | Action::Submit => Access::Read,
+            Action::Ask(_) | Action::OpenForm(_) | Action::SubmitChange(..) | Action::Perform(..) => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use qd_kit::{ActionSpec, Choice, Confirm, Context, PaneEvent, Prompt, Refused, format::plural};
+use qd_kit::{ActionSpec, Choice, Confirm, Context, PaneEvent, Prompt, Refused, format::plural, guard::Access};
 use qd_proxy_telemetry::{
     export::{decode_side, har_entry, har_file, redact_flow},
     flow::BodySide,
@@ -49,6 +49,24 @@ impl Command {
 }
 
 impl FlowAction {
+    /// Returns whether the action writes a file. The flows themselves are the pane's own copies.
+    #[must_use]
+    pub fn access(&self) -> Access {
+        match self.0 {
+            Command::Save | Command::SaveBody | Command::SaveBodyOf(..) => Access::Change,
+            Command::Mark
+            | Command::Comment
+            | Command::CommentOn(_)
+            | Command::Copy(_)
+            | Command::NextBodyFormat
+            | Command::Diff
+            | Command::Clear
+            | Command::ClearConfirmed
+            | Command::InvertTildeFilter
+            | Command::ShowPath => Access::Read,
+        }
+    }
+
     /// Completes the text of the action's prompt.
     pub fn complete(&self, text: &str) -> Vec<Choice> {
         match self.0 {

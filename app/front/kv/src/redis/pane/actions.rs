@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_kit::{ActionSpec, Confirm, Context, Form, Prompt};
+use qd_kit::{ActionSpec, Confirm, Context, Form, Prompt, guard::Access};
 use qd_kv_redis::{Address, Client, Config, Content, Error, KeyChange, Mode, NodeChange, Plan, Report, Role};
 use qd_kv_view::Writes;
 use qd_pane::PaneEvent;
@@ -39,6 +39,30 @@ pub(super) enum Action {
     ChangeNode(Address, NodeChange),
     RaiseMemory(Address),
     Apply(Arc<Plan>),
+}
+
+impl Action {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Refresh
+            | Self::ContinueScan
+            | Self::ListKeys(_)
+            | Self::Descend(_)
+            | Self::ShowProblems
+            | Self::ShowPanel(_)
+            | Self::Copy(_)
+            | Self::ConfigureTls
+            | Self::Prompt(Input::Pattern | Input::Database | Input::User | Input::Password(_)) => Access::Read,
+            Self::Prompt(_)
+            | Self::AskForWrites
+            | Self::SetWrites(_)
+            | Self::DeleteKey(_)
+            | Self::DeleteMatching(_)
+            | Self::ChangeNode(..)
+            | Self::RaiseMemory(_)
+            | Self::Apply(_) => Access::Change,
+        }
+    }
 }
 
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use qd_kit::{
     ActionSpec, Canvas, Context, Detail, Field, FieldKind, Form, InputError, Line, Row, Tab, TableAreas, View, field,
-    format, line, verbs::SelectedService,
+    format, guard::Access, line, verbs::SelectedService,
 };
 use qd_kv_redis::{
     Activity, Address, Config, Content, EARLIER_ERRORS_RULE, Entry, Error, Report, Status, prefix_pattern,
@@ -298,6 +298,10 @@ impl View for RedisView {
 
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         self.list_actions(cx)
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(action.access())
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use qd_core::{Filter, Handle, Record};
 use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, FilterPrompt, InputError, Line, RowSource, Tab, Unit, View, format,
-    line,
+    guard::Access, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option, view::no_match_text};
@@ -119,6 +119,12 @@ impl View for EventView {
         let copy = ActionSpec::new("y", "copy the event as JSON", Action::Copy);
         actions.push(copy.require(cx.selected().is_some(), "no event is selected"));
         actions
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Child(_) | Action::Copy => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

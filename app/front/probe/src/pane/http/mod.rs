@@ -10,6 +10,7 @@ use qd_flows::{FlowAction, FlowBrowser, FlowItem, FlowView, RowFormat, rates, se
 use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
     format::{count, filter_value, plural},
+    guard::Access,
     line,
 };
 use qd_mux::PaneSpec;
@@ -148,6 +149,13 @@ impl View for HttpView {
         all.extend(self.flows.invert_action());
         all.extend(self.child.actions(Action::Child));
         all
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Flow(action) => action.access(),
+            Action::Child(_) | Action::CopyStatement => Access::Read,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {

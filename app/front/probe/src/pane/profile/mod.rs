@@ -11,7 +11,7 @@ use std::{path::PathBuf, sync::Arc};
 use qd_core::{Handle, Wake};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Context, Cursor, Detail, FilterPrompt, Focus, InputError, Line, Prompt, Row, Scroll,
-    Tab, View, format, indent, line,
+    Tab, View, format, guard::Access, indent, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option};
@@ -262,6 +262,24 @@ impl View for ProfileView {
             None => actions.push(spec("r", "reload the file", Action::Reload)),
         }
         actions
+    }
+
+    fn access(&self, action: &Action) -> Option<Access> {
+        Some(match action {
+            Action::Child(_)
+            | Action::Sideways(_)
+            | Action::Zoom
+            | Action::ZoomOut
+            | Action::ShowInGraph
+            | Action::Describe
+            | Action::NextMatch(_)
+            | Action::FilterByFunction
+            | Action::TogglePause
+            | Action::Reset
+            | Action::Reload
+            | Action::Copy => Access::Read,
+            Action::Export => Access::Change,
+        })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
