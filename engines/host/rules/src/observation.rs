@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{Bytes, HumanDuration, Severity};
+use qd_core::{Bytes, HumanDuration, Severity, Timestamp};
 use qd_diagnosis::{Condition, Detail, Entity, ProcessName, Text, build};
 use qd_host_model::{
     Cgroup, Culprit, Interval, Process, Sample,
@@ -64,6 +64,8 @@ pub(crate) struct Observation {
     pub(crate) entity: Option<Entity>,
     /// The error in the headline, without redaction.
     pub(crate) error: Option<ErrorMessage>,
+    /// The time of the latest of its harmful errors.
+    pub(crate) last_error: Option<Timestamp>,
     /// The log that has the errors.
     pub(crate) log_file: Option<String>,
     /// The process behind it. The published condition has only its name.
@@ -97,6 +99,7 @@ impl Observation {
             subject: subject.to_owned(),
             entity: None,
             error: None,
+            last_error: None,
             log_file: None,
             culprit: None,
             is_reporter: false,

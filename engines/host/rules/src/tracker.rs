@@ -1,13 +1,13 @@
 //! Turns observations into facts, with hysteresis.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
     time::Duration,
 };
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Basis, Condition, Detail, Diagnosis, Entity, Fact, IncidentTracker, Link, Report};
+use qd_diagnosis::{Basis, Condition, Detail, Diagnosis, Entity, Fact, IncidentTracker, Link, Report, Role};
 use qd_host_model::{Change, Interval, Process, Sample};
 
 use crate::{
@@ -21,6 +21,8 @@ use crate::{
 const MAX_PER_RULE: usize = 512;
 /// The seconds between updates of a condition's figures. History stores every update.
 const REFRESH_INTERVAL: f64 = 10.0;
+/// Work that was in progress when a fault ended may fail this much later.
+pub(crate) const MAX_ERROR_DELAY: Duration = Duration::from_secs(3);
 
 /// The pending and active conditions.
 #[derive(Debug, Default)]
@@ -41,6 +43,10 @@ struct Entry {
     /// Whether it was the cause or an effect in the last diagnosis.
     is_cause: bool,
     is_effect: bool,
+    /// The conditions that were nearer to the root cause in its last diagnosis.
+    explained_by: Vec<Link>,
+    /// Whether it has ended, and stays because the errors that it caused still count.
+    is_held: bool,
     published: Option<Published>,
 }
 
@@ -62,6 +68,19 @@ struct Published {
 impl Entry {
     fn is(&self, rule: &Rule, key: &str) -> bool {
         std::ptr::eq(self.observation.rule, rule) && self.observation.condition.key == key
+    }
+
+    fn is_named_by(&self, link: &Link) -> bool {
+        link.rule == self.observation.rule.name && link.key == self.observation.condition.key
+    }
+
+    /// Returns whether it has ended, and explained an effect whose errors still count but are no newer than that.
+    fn has_caused(&self, effect: &Entry, now: Timestamp) -> bool {
+        let end = self.absent_since.map_or(now, |(_, time)| time);
+        let last_error = effect.observation.last_error.filter(|_| effect.is_observed);
+        !self.is_observed
+            && last_error.is_some_and(|last| last <= end.after(MAX_ERROR_DELAY))
+            && effect.explained_by.iter().any(|link| self.is_named_by(link))
     }
 
     fn shares_process_with(&self, effect: &Entry) -> bool {
@@ -194,6 +213,7 @@ impl Tracker {
         incidents: &IncidentTracker,
     ) {
         let omitted = self.record(interval, first_time, observations);
+        self.hold_ended_causes(interval.current.time);
         self.advance(interval.current, incidents);
         for index in 0..self.entries.len() {
             let entry = &self.entries[index];
@@ -202,6 +222,12 @@ impl Tracker {
             }
             let mut causes = entry.observation.condition.causes.clone();
             causes.extend(self.entries.iter().filter_map(|cause| cause.usual_link(entry)));
+            for link in entry.published.iter().flat_map(|old| &old.condition.causes) {
+                let is_held = |cause: &Entry| cause.is_held && cause.is_named_by(link);
+                if !causes.contains(link) && self.entries.iter().any(is_held) {
+                    causes.push(link.clone());
+                }
+            }
             let entry = &mut self.entries[index];
             if let Some(count) = omitted.get(entry.observation.rule.name).filter(|_| entry.is_observed) {
                 entry
@@ -231,13 +257,25 @@ impl Tracker {
             .clone()
             .map(|diagnosis| (id(&diagnosis.cause.condition), start(diagnosis)))
             .collect();
-        let effects: HashSet<_> = all.flat_map(|it| &it.effects).map(|it| id(&it.condition)).collect();
+        let mut effects = HashMap::<_, Vec<_>>::new();
+        for diagnosis in all {
+            for effect in &diagnosis.effects {
+                let causes = effects.entry(id(&effect.condition)).or_default();
+                if effect.is_on_path() && effect.condition.role == Role::Symptom {
+                    let nearer = (diagnosis.steps()).filter(|step| step.is_on_path() && step.depth < effect.depth);
+                    causes.extend(
+                        nearer.map(|step| Link::new(&step.condition.rule, &step.condition.key, Basis::Observed)),
+                    );
+                }
+            }
+        }
         let mut has_changed = false;
         self.entries.retain_mut(|entry| {
             let id = (entry.observation.rule.name, entry.observation.condition.key.as_str());
             let start = starts.get(&id).copied();
-            let is_leftover = start.is_some() && !entry.is_cause && !entry.is_observed;
-            (entry.is_cause, entry.is_effect) = (start.is_some(), effects.contains(&id));
+            let is_leftover = start.is_some() && !entry.is_cause && !entry.is_observed && !entry.is_held;
+            (entry.is_cause, entry.is_effect) = (start.is_some(), effects.contains_key(&id));
+            entry.explained_by = effects.get(&id).cloned().unwrap_or_default();
             let unpinned = entry
                 .published
                 .as_mut()
@@ -295,6 +333,8 @@ impl Tracker {
                 is_active: false,
                 is_cause: false,
                 is_effect: false,
+                explained_by: Vec::new(),
+                is_held: false,
                 published: None,
             });
         }
@@ -303,6 +343,17 @@ impl Tracker {
             entry.began_earlier = entry.started <= first_time + 1e-3;
         }
         omitted
+    }
+
+    /// Errors count for some seconds after the last of them. Their cause stays for as long, or else the service that
+    /// only reported them would take its place.
+    fn hold_ended_causes(&mut self, now: Timestamp) {
+        let effects = Vec::from_iter(self.entries.iter().filter(|entry| !entry.explained_by.is_empty()));
+        let is_held = |cause: &Entry| effects.iter().any(|effect| cause.has_caused(effect, now));
+        let held = Vec::from_iter(self.entries.iter().map(is_held));
+        for (entry, is_held) in self.entries.iter_mut().zip(held) {
+            entry.is_held = is_held;
+        }
     }
 
     /// Applies the onset and clear times. A condition that has returned before must stay away for longer.
@@ -327,8 +378,8 @@ impl Tracker {
             }
             let (absent_since, _) = *entry.absent_since.get_or_insert((now, sample.time));
             let clear = || rule.clear.max(incidents.recovery_time(&entry.observation.condition));
-            let is_named = |link: &Link| link.rule == rule.name && link.key == entry.observation.condition.key;
-            entry.is_active && (now - absent_since < clear().as_secs_f64() || store_faults.iter().any(is_named))
+            let is_needed = entry.is_held || store_faults.iter().any(|link| entry.is_named_by(link));
+            entry.is_active && (is_needed || now - absent_since < clear().as_secs_f64())
         });
     }
 }

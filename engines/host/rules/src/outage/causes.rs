@@ -3,6 +3,7 @@
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
     sync::Arc,
+    time::Duration,
 };
 
 use qd_core::{Severity, Timestamp};
@@ -31,10 +32,13 @@ use crate::{
         CRASH_LOOP, DESCRIPTOR_LIMIT, DISK_FULL, INODES_FULL, LISTEN_OVERFLOW, MEMORY_LIMIT, OOM_KILL, READ_ONLY_MOUNT,
         Rule, TASK_LIMIT, UNIT_FAILED,
     },
+    tracker::MAX_ERROR_DELAY,
 };
 
 /// With fewer sockets to one peer, `EADDRNOTAVAIL` has another reason than a lack of ports.
 const MIN_USED_PORTS: u32 = 10;
+/// A server that started this shortly before the last refusal was not listening yet.
+const MAX_STARTUP: Duration = Duration::from_secs(5);
 
 /// Links each symptom to its cause. Their observations start at the index `first`.
 pub(super) fn join(
@@ -272,7 +276,7 @@ impl Search<'_> {
         }
         // Errors from before the server came back say nothing about it.
         if self.time.since(self.listeners.first_seen(listener)?).as_secs() < 3 {
-            return None;
+            return self.restarted(found, target, server);
         }
         let mut cause = self.connect_failure(found, target, "are refused, although it has a listener");
         let reason = match target {
@@ -295,20 +299,35 @@ impl Search<'_> {
         Some(infer(found, cause))
     }
 
+    /// Returns the cause of refusals that became a finding only after their server had come back.
+    ///
+    /// It is observed once. The tracker then keeps it, as a cause that has ended, for as long as the errors count.
+    fn restarted(&self, found: &mut Vec<Observation>, target: Target<'_>, server: &Arc<Process>) -> Option<usize> {
+        let (address, key) = (target.to_string(), no_listener_key(target));
+        let started = self.context.sample.start_time(server.id);
+        let was_down = self.listeners.former(target).is_some() || self.time.since(started) <= MAX_STARTUP;
+        // It explains neither later errors nor a crash loop that goes on.
+        let is_latest = (found[self.effect].last_error).is_some_and(|last| last.since(self.time) <= MAX_ERROR_DELAY);
+        if !was_down || !is_latest || self.context.tracker.is_active(&NO_LISTENER, &key) {
+            return None;
+        }
+        self.mark_edge(found, target.endpoint(), None, CallFailure::Refused);
+        let summary = text!("{subject} was down: nothing listened on {}", &address);
+        let mut cause = Observation::new(&NO_LISTENER, &address, summary);
+        cause.condition.key = key;
+        cause.condition.endpoint = Some(target.endpoint());
+        cause.condition.advice = Some(text!("It listens again. Its log may show why it was down."));
+        cause.entity = Some(self.context.service_entity(server));
+        cause.blame(server);
+        cause.note(text!("{} has run since {}, and listens there.", label(server), started));
+        Some(infer(found, cause))
+    }
+
     fn no_listener(&self, found: &mut Vec<Observation>, target: Target<'_>) -> usize {
         let (sample, address) = (self.context.sample, target.to_string());
         self.mark_edge(found, target.endpoint(), None, CallFailure::Refused);
         let mut cause = Observation::new(&NO_LISTENER, &address, text!("Nothing listens on {}", &address));
-        cause.condition.key = match target {
-            // A client of `localhost` tries both of its addresses.
-            Target::Tcp(address, namespace) if address.ip() == Ipv6Addr::LOCALHOST => {
-                format!(
-                    "{:?}",
-                    Target::Tcp((Ipv4Addr::LOCALHOST, address.port()).into(), namespace)
-                )
-            }
-            _ => format!("{target:?}"),
-        };
+        cause.condition.key = no_listener_key(target);
         cause.condition.endpoint = Some(target.endpoint());
         cause.condition.impact = Some(text!("nothing listens on {}", &address));
         let former = self.listeners.former(target);
@@ -599,6 +618,17 @@ impl Search<'_> {
             .and_then(|listener| owner(sample, listener))
             .or(self.client.process)?;
         fault_of(sample, found, server, &[&CERTIFICATE]).filter(|it| found[*it].condition.severity == Severity::Error)
+    }
+}
+
+fn no_listener_key(target: Target<'_>) -> String {
+    match target {
+        // A client of `localhost` tries both of its addresses.
+        Target::Tcp(address, namespace) if address.ip() == Ipv6Addr::LOCALHOST => {
+            let twin = Target::Tcp((Ipv4Addr::LOCALHOST, address.port()).into(), namespace);
+            format!("{twin:?}")
+        }
+        _ => format!("{target:?}"),
     }
 }
 

@@ -528,6 +528,8 @@ impl Symptom<'_> {
         let status = statuses.min_by_key(|status| is_gateway && *status < 502);
         observation.condition.impact = status.map(|status| text!("{subject} answers {}", status.to_string()));
         observation.error = Some(pattern.example.clone());
+        let harmful = self.failures.iter().filter(|failure| failure.is_harmful());
+        observation.last_error = harmful.map(|failure| failure.pattern.last).max();
         observation.condition.role = Role::Symptom;
         observation.is_reporter = is_author_unknown || is_about_peer(log, &pattern.example);
         observation.log_file = Some(log.label.clone()).filter(|label| label.starts_with('/'));

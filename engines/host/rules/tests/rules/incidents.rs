@@ -158,6 +158,59 @@ fn errors_from_before_a_restart_do_not_name_the_new_process() {
     assert!(!evidence.contains("[300]"), "{evidence}");
 }
 
+/// Returns a machine on which `web` cannot reach `shop`, which has exited.
+fn outage_of_shop() -> Simulation {
+    let mut machine = machine();
+    listen(&mut machine, SHOP, "127.0.0.1:8080");
+    machine.run(10, |machine, second| {
+        if second == 0 {
+            machine.reap(SHOP);
+            machine.sample.sockets = Arc::default();
+        }
+        current_errors(machine, ErrorClass::Refused, "127.0.0.1:8080");
+    });
+    machine
+}
+
+fn start_shop(machine: &mut Simulation) {
+    machine.spawn(SHOP + 1, "shop", 0.5);
+    listen(machine, SHOP + 1, "127.0.0.1:8080");
+}
+
+#[test]
+fn a_proxy_does_not_become_the_cause_when_its_upstream_is_back() {
+    let mut machine = outage_of_shop();
+    machine.step(1.0, start_shop);
+    for _ in 0..8 {
+        machine.expect("no-listener", Some(SHOP));
+        machine.wait(1);
+    }
+    machine.wait(10);
+    assert_eq!((machine.active().len(), machine.events.len()), (0, 2));
+}
+
+#[test]
+fn errors_that_outlast_the_restart_are_not_blamed_on_it() {
+    let mut machine = outage_of_shop();
+    machine.step(1.0, start_shop);
+    machine.run(8, |machine, _| {
+        current_errors(machine, ErrorClass::Other, "");
+    });
+    machine.expect("log-errors", Some(WEB));
+}
+
+#[test]
+fn refusals_that_are_noticed_only_after_the_restart_belong_to_the_server() {
+    let mut machine = machine();
+    machine.step(1.0, |machine| {
+        start_shop(machine);
+        current_errors(machine, ErrorClass::Refused, "127.0.0.1:8080");
+    });
+    machine.wait(7);
+    let finding = machine.expect("no-listener", Some(SHOP + 1));
+    assert!(finding.summary.starts_with("shop was down"), "{finding:?}");
+}
+
 #[test]
 fn a_chain_whose_sockets_and_log_writers_are_hidden_is_one_incident() {
     let mut machine = machine();
