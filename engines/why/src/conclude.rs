@@ -65,7 +65,8 @@ pub fn render(diagnosis: &Diagnosis, now: Timestamp) -> Finding {
     if finding.unit.is_none() && entity.kind == EntityKind::Unit {
         finding.unit = Some(entity.name.clone());
     }
-    finding.ended = diagnosis.cause.until.filter(|_| diagnosis.is_past());
+    let is_over = diagnosis.is_past() || diagnosis.severity < Severity::Warn;
+    finding.ended = diagnosis.cause.until.filter(|_| is_over);
     let texts = [&mut finding.summary, &mut finding.subject].into_iter();
     for text in texts.chain(&mut finding.evidence).chain(&mut finding.advice) {
         *text = redacted(text);

@@ -5,7 +5,7 @@ use qd_diagnosis::{Basis, Detail, Diagnosis, Entity, EntityKind, Fact, Link, Rol
 
 use crate::{
     logs::is_from_client_of,
-    path::{Hop, Path},
+    path::{Hop, Path, is_same_address},
     scene::{Scene, Service},
     services::{at_endpoint, supervised_by},
     site::Scope,
@@ -46,6 +46,12 @@ fn is_of_other_site(path: &Path, proxy: &Hop, diagnosis: &Diagnosis) -> bool {
     proxy.site.is_shared && is_foreign
 }
 
+/// Returns whether a diagnosis is about an address that a proxy no longer calls.
+fn is_of_former_upstream(proxy: &Hop, diagnosis: &Diagnosis) -> bool {
+    let address = diagnosis.cause.condition.endpoint.as_ref();
+    address.is_some_and(|address| proxy.former_upstreams.iter().any(|own| is_same_address(own, address)))
+}
+
 /// Returns whether a client's problem is about a service that the user named, although the path starts after it.
 fn is_of_client(scene: &Scene, entry: &Hop, step: &Step) -> bool {
     let Some(main) = entry.service.as_ref().and_then(Service::main) else {
@@ -78,7 +84,7 @@ fn conditions(scene: &Scene, path: &Path, hop: &Hop, is_entry: bool) -> Vec<Link
         .report
         .diagnoses
         .iter()
-        .filter(|diagnosis| !is_of_other_site(path, hop, diagnosis));
+        .filter(|diagnosis| !is_of_other_site(path, hop, diagnosis) && !is_of_former_upstream(hop, diagnosis));
     diagnoses.flat_map(Diagnosis::steps).filter_map(link).collect()
 }
 

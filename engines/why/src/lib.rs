@@ -20,6 +20,7 @@ mod page;
 mod past;
 mod path;
 mod question;
+mod recovery;
 mod requests;
 mod response;
 mod run;

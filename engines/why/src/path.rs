@@ -14,7 +14,7 @@ use crate::{
     scene::{Scene, Service, network_namespace},
     services::{self, ContainerPeers, Settings},
     site::{Scope, Site},
-    symptom::RECENT,
+    symptom::{MAX_ERROR_OFFSET, RECENT},
     timing,
 };
 
@@ -50,6 +50,8 @@ pub(crate) struct Hop {
     pub(crate) is_udp: bool,
     /// Whether calls to it are known to fail.
     pub(crate) is_failing: bool,
+    /// The upstreams that its errors name, and that it has been reconfigured not to call.
+    pub(crate) former_upstreams: Vec<Endpoint>,
 }
 
 impl Hop {
@@ -243,7 +245,11 @@ impl Path {
         let namespace = service.main().and_then(|it| network_namespace(it.id.pid));
         let peers = ContainerPeers::new(scene, &service.entity, &configured);
         let unreachable = |endpoint: &Endpoint| peers.as_ref()?.unreachable(endpoint);
-        let logged = logged_peers(scene, logs, request, |it| unreachable(it).is_some());
+        let mut logged = logged_peers(scene, logs, request, |it| unreachable(it).is_some());
+        let settings = &self.hops[index].settings;
+        let is_former = |(peer, _): &mut (Endpoint, Reason)| is_former_upstream(scene, &service, settings, logs, peer);
+        let former = Vec::from_iter(logged.extract_if(.., is_former).map(|(peer, _)| peer));
+        self.hops[index].former_upstreams = former;
         // The runtime passes the name of such a container on to other name servers, which are not to blame.
         let lacks_peer = logged
             .iter()
@@ -302,6 +308,51 @@ impl Path {
         }
         self.hops[index].service = Some(service);
     }
+}
+
+/// Returns whether a proxy has been reconfigured not to call an address that its errors name.
+pub(crate) fn is_former_upstream(
+    scene: &Scene,
+    proxy: &Service,
+    settings: &Settings,
+    logs: &[ServiceLog],
+    peer: &Endpoint,
+) -> bool {
+    is_reloaded_since_errors(scene, proxy, logs, peer) && is_unconfigured(settings, peer)
+}
+
+/// Returns whether some settings have upstreams, and none of them can stand for an address.
+fn is_unconfigured(settings: &Settings, peer: &Endpoint) -> bool {
+    let may_be_peer = |upstream: &Endpoint| match (upstream, peer) {
+        (Endpoint::Name(_, port), Endpoint::Tcp(address, _)) => port.is_none_or(|port| port == address.port()),
+        // `localhost` has two addresses.
+        (Endpoint::Tcp(own, _), Endpoint::Tcp(address, _)) if own.ip().is_loopback() && address.ip().is_loopback() => {
+            own.port() == address.port()
+        }
+        _ => is_same_address(upstream, peer),
+    };
+    // Not every directive that can have an address is parsed.
+    let address = peer.to_string();
+    let mut lines = settings.files.iter().flat_map(|file| file.text.lines());
+    let is_mentioned = lines.any(|line| line.split('#').next().is_some_and(|code| code.contains(&address)));
+    !settings.upstreams.is_empty() && !settings.upstreams.iter().any(may_be_peer) && !is_mentioned
+}
+
+/// Returns whether a proxy has started a worker since it last failed to reach an upstream, as it does on a reload.
+fn is_reloaded_since_errors(scene: &Scene, proxy: &Service, logs: &[ServiceLog], peer: &Endpoint) -> bool {
+    let entries = logs.iter().flat_map(|log| &log.entries);
+    let errors = entries.filter(|entry| entry.peer.as_ref() == Some(peer));
+    let failed_calls = errors.filter(|entry| entry.message.upstream == Some(UpstreamReport::Failed));
+    let Some(last) = failed_calls.filter_map(|entry| entry.time).max() else {
+        return false;
+    };
+    let mut starts = proxy
+        .processes
+        .iter()
+        .map(|process| scene.sample.start_time(process.id));
+    // Logs round their times down, so a line of the investigation's first second may look older than that.
+    let has_ceased = last.after(Duration::from_secs(1)) <= scene.first.time;
+    has_ceased && starts.any(|start| start >= last.before(MAX_ERROR_OFFSET))
 }
 
 /// Returns the servers in recent errors, the latest first. A name without a port counts only if `is_known`.

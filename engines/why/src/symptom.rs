@@ -16,6 +16,7 @@ use url::Url;
 use crate::{
     logs::{ServiceLog, is_about_path, named_request, rejection_status},
     network::Response,
+    recovery::{EndedFailures, Recovery, Repair},
     response,
     suspect::Harm,
     work::FailedWork,
@@ -30,7 +31,7 @@ pub(crate) const MAX_COMPARED: usize = Symptom::MAX_COMPARED;
 pub(crate) const MIN_SUCCESSES: usize = 10;
 const MAX_PATH_CHARS: usize = 60;
 /// The most time between a rejected request and its error, since logs round times and collectors add a delay.
-const MAX_ERROR_OFFSET: Duration = Duration::from_secs(2);
+pub(crate) const MAX_ERROR_OFFSET: Duration = Duration::from_secs(2);
 
 /// The state of the target's requests.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -46,6 +47,8 @@ pub(crate) struct Traffic {
     pub(crate) main_source: Option<Text>,
     /// The number of recent server errors that have ceased, and the time of the last.
     pub(crate) past_failures: Option<(usize, Timestamp)>,
+    /// The latest outage, if it is over.
+    pub(crate) ended: Option<EndedFailures>,
     /// The time, status and path of the logged requests that got 403 or 404.
     pub(crate) rejected: Vec<(Timestamp, u16, String)>,
     /// The lines that the symptom counts, if it comes from the service's own log.
@@ -56,13 +59,22 @@ pub(crate) struct Traffic {
 
 /// A request in an access log.
 #[derive(Clone, Copy)]
-struct Logged<'a> {
-    time: Timestamp,
-    duration: Duration,
-    request: &'a LoggedRequest,
+pub(crate) struct Logged<'a> {
+    pub(crate) time: Timestamp,
+    pub(crate) duration: Duration,
+    pub(crate) request: &'a LoggedRequest,
 }
 
 impl Logged<'_> {
+    /// Returns whether this or an earlier investigation has sent it.
+    pub(crate) fn is_ours(&self) -> bool {
+        self.request.caller.contains("qd-why")
+    }
+
+    pub(crate) fn name(&self) -> String {
+        request_name(self.request.method.as_deref().unwrap_or("request"), &self.request.path)
+    }
+
     /// Servers date a request by its start or by its end.
     fn span(&self) -> RangeInclusive<Timestamp> {
         self.time.before(self.duration)..=self.time.after(self.duration)
@@ -71,8 +83,16 @@ impl Logged<'_> {
 
 impl Traffic {
     /// Judges the responses, and the first access log on the path. The investigation began at `now`.
-    pub(crate) fn new(url: Option<&Url>, responses: &[Response], logs: &[ServiceLog], now: Timestamp) -> Self {
-        let all = logged_requests(logs, url, responses);
+    pub(crate) fn new(
+        url: Option<&Url>,
+        responses: &[Response],
+        logs: &[ServiceLog],
+        repairs: &[Repair],
+        now: Timestamp,
+    ) -> Self {
+        let mut with_ours = logged_requests(logs, url, responses, now);
+        let all = Vec::from_iter(with_ours.iter().copied().filter(|logged| !logged.is_ours()));
+        with_ours.retain(|logged| url.is_none_or(|url| url.path() == logged.request.path));
         let for_path = |path: &str| Vec::from_iter(all.iter().copied().filter(|it| it.request.path == path));
         let tries = url.map_or_else(|| all.clone(), |url| for_path(url.path()));
         let rejected = all.iter().filter(|it| matches!(it.request.status, 403 | 404));
@@ -90,37 +110,52 @@ impl Traffic {
             symptom.new_failures = count_new(&tries, symptom.status, now);
             return traffic;
         }
+        // A redirect or a request for credentials may come from the proxy alone.
+        let are_all_served = responses.iter().all(|own| matches!(own.status, Some(200..300)));
+        let recovery = Recovery {
+            repairs,
+            own_successes: if are_all_served { responses.len() } else { 0 },
+            is_named: url.is_some(),
+            now,
+        };
+        let (current, ended) = recovery.separate(&with_ours);
+        traffic.ended = ended;
         // The page itself may load, while its scripts or its form fail.
         let linked = url
             .zip(responses.first())
             .map(|(url, page)| response::linked_paths(url, page));
-        let linked = linked.iter().flatten().map(|path| for_path(path));
-        let failing = [tries.clone()]
-            .into_iter()
-            .chain(linked)
-            .find_map(|it| from_log(&it, url.is_some(), now));
+        let without_own = Recovery {
+            own_successes: 0,
+            ..recovery
+        };
+        let mut linked = (linked.iter().flatten()).map(|path| without_own.separate(&for_path(path)).0);
+        let failing = from_log(&current, recovery).or_else(|| linked.find_map(|tries| from_log(&tries, without_own)));
         if let Some((mut symptom, path)) = failing {
             symptom.time = symptom.time.max(traffic.symptom.map(|it| it.time).unwrap_or_default());
             (traffic.symptom, traffic.path) = (Some(symptom), url.map(|_| path));
             return traffic;
         }
-        let recent = Vec::from_iter(tries.iter().filter(|it| it.time >= now.before(RECENT)));
+        let recent = Vec::from_iter(current.iter().filter(|it| it.time >= now.before(RECENT)));
         let slow = Vec::from_iter(recent.iter().rev().take(MAX_COMPARED).filter(|it| it.duration >= SLOW));
         if let Some(last) = slow
             .first()
             .filter(|_| url.is_some() && 2 * slow.len() >= recent.len().min(MAX_COMPARED))
         {
-            let name = request_name(last.request.method.as_deref().unwrap_or("request"), &last.request.path);
-            let text = text!("{} took {} for other clients", name, HumanDuration(last.duration));
+            let text = text!(
+                "{} took {} for other clients",
+                last.name(),
+                HumanDuration(last.duration)
+            );
             traffic
                 .symptom
                 .get_or_insert(Symptom::new(Harm::Delay, text, last.duration, last.span()));
         }
-        let mut failed = recent.iter().filter(|it| it.request.status >= 500);
+        let mut failed = (tries.iter()).filter(|it| it.time >= now.before(RECENT) && it.request.status >= 500);
         traffic.past_failures = failed.next_back().map(|last| (failed.count() + 1, last.time));
         let successes = recent.iter().filter(|it| it.request.status < 400).count();
         traffic.is_serving = successes >= MIN_SUCCESSES || responses.iter().any(|it| it.status < Some(400));
-        if url.is_some() && recent.len() < MIN_SUCCESSES && all.iter().all(|it| it.time < now) {
+        let is_quiet = recent.len() < MIN_SUCCESSES && traffic.ended.is_none();
+        if url.is_some() && is_quiet && all.iter().all(|it| it.time < now) {
             traffic.last_tries = recent.last().map(|it| it.span()).into_iter().collect();
         }
         traffic
@@ -148,8 +183,13 @@ impl Traffic {
     }
 }
 
-/// Returns the requests of other clients in the access logs of the first hop that has one.
-fn logged_requests<'a>(logs: &'a [ServiceLog], url: Option<&Url>, responses: &[Response]) -> Vec<Logged<'a>> {
+/// Returns the requests in the access logs of the first hop that has one, without those that we have sent since `now`.
+fn logged_requests<'a>(
+    logs: &'a [ServiceLog],
+    url: Option<&Url>,
+    responses: &[Response],
+    now: Timestamp,
+) -> Vec<Logged<'a>> {
     let requests = |log: &'a ServiceLog| {
         log.entries.iter().filter_map(|it| {
             Some(Logged {
@@ -159,13 +199,12 @@ fn logged_requests<'a>(logs: &'a [ServiceLog], url: Option<&Url>, responses: &[R
             })
         })
     };
-    let is_ours = |it: &Logged<'_>| it.request.caller.contains("qd-why");
     // Of the logs of several sites, ours is the one that has our request.
     let sent = responses.first().map(|it| it.started.before(SLOW));
     let rank = |log: &'a ServiceLog| {
         (
             log.hop,
-            !requests(log).any(|it| is_ours(&it) && sent.is_some_and(|sent| it.time >= sent)),
+            !requests(log).any(|it| it.is_ours() && sent.is_some_and(|sent| it.time >= sent)),
         )
     };
     let access = logs
@@ -184,7 +223,8 @@ fn logged_requests<'a>(logs: &'a [ServiceLog], url: Option<&Url>, responses: &[R
             .rposition(|it| is_typed(it) && Some(it.request.status) == own.status && span.contains(&it.time));
         same.map(|index| all.remove(index));
     }
-    all.retain(|it| !is_ours(it) && (!it.request.is_health_check || is_typed(it)));
+    all.retain(|it| !it.is_ours() || it.time < now.before(SLOW));
+    all.retain(|it| !it.request.is_health_check || is_typed(it));
     all.sort_by_key(|it| it.time);
     all
 }
@@ -235,10 +275,10 @@ fn from_responses(url: &Url, responses: &[Response]) -> Option<Symptom> {
     }))
 }
 
-/// Returns the failure of other clients' requests, with the path of the last one. `is_named` is whether the user named it.
-fn from_log(tries: &[Logged<'_>], is_named: bool, now: Timestamp) -> Option<(Symptom, String)> {
+/// Groups requests by their method, if the user has named their path.
+pub(crate) fn by_method<'a>(tries: &[Logged<'a>], is_named: bool) -> Vec<Vec<Logged<'a>>> {
     let mut by_method = BTreeMap::<_, Vec<_>>::new();
-    for it in tries.iter().filter(|it| it.time >= now.before(RECENT)) {
+    for it in tries {
         // Scanners send anything to the front page.
         let is_apart = is_named && it.request.path != "/";
         by_method
@@ -246,19 +286,30 @@ fn from_log(tries: &[Logged<'_>], is_named: bool, now: Timestamp) -> Option<(Sym
             .or_default()
             .push(*it);
     }
-    by_method.into_values().find_map(|tries| {
+    by_method.into_values().collect()
+}
+
+/// Returns the failure of other clients' requests, with the path of the last one. `tries` is sorted by time.
+fn from_log(tries: &[Logged<'_>], recovery: Recovery<'_>) -> Option<(Symptom, String)> {
+    let Recovery { is_named, now, .. } = recovery;
+    let recent = &tries[tries.partition_point(|logged| logged.time < now.before(RECENT))..];
+    by_method(recent, is_named).into_iter().find_map(|tries| {
         let failed = failures(&tries, is_named, now)?;
         let last = failed.last()?;
-        let name = request_name(last.request.method.as_deref().unwrap_or("request"), &last.request.path);
+        let mut text = text!(
+            "{} got {} ({} of {} logged requests failed)",
+            last.name(),
+            u32::from(last.request.status),
+            failed.len(),
+            tries.len()
+        );
+        // The fault may be over, or may spare us. The reader knows whether there has been a repair.
+        if recovery.own_successes > 0 && last.time < now && last.request.method.as_deref() == Some("GET") {
+            text = text!("{}, last at {}, but qd's own requests succeed", text, last.time);
+        }
         let symptom = build!(Symptom {
             harm: Harm::Failure,
-            text: text!(
-                "{} got {} ({} of {} logged requests failed)",
-                name,
-                u32::from(last.request.status),
-                failed.len(),
-                tries.len()
-            ),
+            text,
             status: Some(last.request.status),
             time: last.duration,
             requests: failed.iter().rev().take(MAX_COMPARED).rev().map(Logged::span).collect(),
@@ -270,7 +321,7 @@ fn from_log(tries: &[Logged<'_>], is_named: bool, now: Timestamp) -> Option<(Sym
 }
 
 /// Returns the failed ones of some requests, if they are the last tries on a quiet site or a share that continues.
-fn failures<'a>(tries: &[Logged<'a>], is_named: bool, now: Timestamp) -> Option<Vec<Logged<'a>>> {
+pub(crate) fn failures<'a>(tries: &[Logged<'a>], is_named: bool, now: Timestamp) -> Option<Vec<Logged<'a>>> {
     // A person repeats the request that fails, and a scanner tries the next path.
     let is_same = |it: &Logged<'_>| {
         tries

@@ -108,6 +108,10 @@ impl Ranking<'_> {
             // Only the first diagnosis is about the symptom. The others are further problems on the path.
             let symptom = symptom.take();
             let belongs_to_cause = |other: &mut Candidate| {
+                // Harm that is over explains its own traces, and no state that still holds.
+                if symptom.is_none() && cause.is_ended_notice() {
+                    return other.is_from_log || other.step.until.is_some();
+                }
                 symptom.is_some() && other.strength < Strength::Likely
                     || other.step.entity == cause.step.entity
                     || self.path.is_in_line(cause.step.hop, other.step.hop)

@@ -68,6 +68,9 @@ fn limit(candidate: &Candidate, path: &Path<'_>, symptom: &Symptom) -> Strength 
 pub(super) fn without_symptom(candidate: &Candidate, path: &Path<'_>) -> Option<Severity> {
     let hop = path.hop(candidate.step.hop).filter(|_| !path.is_aside(Some(0)))?;
     let (is_entry, is_checked) = (hop.caller.is_none(), !candidate.is_passive);
+    if candidate.step.until.is_some() && path.is_serving() || candidate.is_ended_notice() {
+        return Some(Severity::Info);
+    }
     match (candidate.harm, candidate.strength) {
         (Harm::Failure, Strength::Possible) if is_entry && is_checked => {
             return (!path.is_serving()).then_some(Severity::Info);

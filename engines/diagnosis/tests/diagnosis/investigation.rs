@@ -132,6 +132,18 @@ fn a_state_needs_harm() {
 }
 
 #[test]
+fn a_state_that_has_ended_is_information_while_requests_succeed() {
+    let severities = |until| {
+        let mut full = state(1, "disk is full", Strength::Confirmed);
+        full.until = until;
+        let diagnoses = diagnose(&[window(path(true).chain([full]))]).diagnoses;
+        Vec::from_iter(diagnoses.iter().map(|diagnosis| diagnosis.severity))
+    };
+    assert_eq!(severities(None), [Severity::Error]);
+    assert_eq!(severities(Some(at(5))), [Severity::Info]);
+}
+
+#[test]
 fn a_repeated_error_belongs_to_its_server_and_another_one_does_not() {
     let server = || line(2, "table is missing", REQUESTS, |_| {});
     let own = line(1, "query failed", REQUESTS, |_| {});

@@ -16,7 +16,7 @@ use super::{
     ServiceLog,
     words::{self, Wording},
 };
-use crate::symptom::{RECENT, Traffic};
+use crate::symptom::{MAX_ERROR_OFFSET, RECENT, Traffic};
 
 /// Logs round their times down, and collectors date a line when they read it.
 const TIME_TOLERANCE: Duration = Duration::from_millis(1200);
@@ -172,6 +172,7 @@ impl<'a> Context<'a, '_> {
         let requests = symptom.map_or(&self.traffic.last_tries, |symptom| &symptom.requests);
         let onset = symptom.and_then(|symptom| symptom.since);
         let is_at_onset = |onset: Timestamp| group.count_in(onset.before(MAX_LEAD)..onset.after(MAX_LEAD)) > 0;
+        let has_ceased = symptom.is_none() && group.times.len() > 1 && self.has_ended_with_outage(entry);
         let circumstances = [
             (Mark::Startup, self.is_startup(group, entry)),
             (Mark::AtOnset, onset.is_some_and(is_at_onset)),
@@ -179,7 +180,10 @@ impl<'a> Context<'a, '_> {
                 Mark::AtLastRequest,
                 requests.last().is_some_and(|request| group.accompanies(request)),
             ),
-            (Mark::Recovered, is_recovered(self.log, group.last_position())),
+            (
+                Mark::Recovered,
+                has_ceased || is_recovered(self.log, group.last_position()),
+            ),
             (Mark::Dominant, group.is_dominant()),
             (Mark::QuietLog, self.is_quiet && !self.is_followed_by_success(entry)),
             (Mark::FailedWork, self.traffic.failed_work.contains(entry)),
@@ -204,6 +208,12 @@ impl<'a> Context<'a, '_> {
             matched_requests: requests.iter().filter(|request| group.accompanies(request)).count() as u64,
             position: group.positions[0],
         })
+    }
+
+    /// Returns whether a message's latest entry came with the last failures of an outage that is over.
+    fn has_ended_with_outage(&self, entry: &LogEntry) -> bool {
+        let ended = self.traffic.ended.as_ref().zip(entry.time);
+        ended.is_some_and(|(ended, time)| time.since(ended.until).max(ended.until.since(time)) <= MAX_ERROR_OFFSET)
     }
 
     /// Returns whether other work has succeeded after this failed. One client may be refused while others log in.

@@ -51,7 +51,13 @@ fn response(status: u16, milliseconds: u64) -> Response {
 }
 
 fn traffic(responses: &[Response], logs: &[ServiceLog]) -> Traffic {
-    Traffic::new(Url::parse("http://a.test/cart").ok().as_ref(), responses, logs, NOW)
+    Traffic::new(
+        Url::parse("http://a.test/cart").ok().as_ref(),
+        responses,
+        logs,
+        &[],
+        NOW,
+    )
 }
 
 fn symptom(responses: &[Response], log: ServiceLog) -> String {
@@ -213,6 +219,30 @@ fn an_address_that_only_a_log_names_is_not_trusted() {
 }
 
 #[test]
+fn a_proxy_drops_an_upstream_only_once_it_is_unconfigured_and_reloaded() {
+    let is_former = |configured_port: u16, reloaded: Duration| {
+        let mut scene = Scene::default();
+        let sample = Arc::make_mut(&mut scene.sample);
+        sample.time = NOW;
+        Arc::make_mut(&mut sample.machine).boot_time = NOW.before(reloaded);
+        scene.first = Arc::clone(&scene.sample);
+        let proxy = build!(Service {
+            processes: vec![Arc::default()]
+        });
+        let address = |port: u16| Endpoint::Tcp(([127, 0, 0, 1], port).into(), None);
+        let mut settings = Settings::default();
+        settings.upstreams.push(address(configured_port));
+        let mut logs = [log(&["11:59:00 ERROR connect to 127.0.0.1:8081: connection refused"])];
+        logs[0].entries[0].message.upstream = Some(UpstreamReport::Failed);
+        crate::path::is_former_upstream(&scene, &proxy, &settings, &logs, &address(8081))
+    };
+    let (after_errors, before_errors) = (Duration::from_secs(30), Duration::from_secs(600));
+    assert!(is_former(8080, after_errors));
+    assert!(!is_former(8080, before_errors));
+    assert!(!is_former(8081, after_errors));
+}
+
+#[test]
 fn a_structured_entry_gives_both_the_status_and_its_reason() {
     let log = parse(concat!(
         r#"{"ts":"2020-01-01T12:00:02Z","level":"error","msg":"x509: unknown authority","#,
@@ -351,7 +381,7 @@ fn the_reason_for_a_404_does_not_explain_a_500() {
     };
     for failing in [
         traffic(&[response(500, 5)], &logs(3)),
-        Traffic::new(None, &[], &logs(3), NOW),
+        Traffic::new(None, &[], &logs(3), &[], NOW),
     ] {
         assert_eq!(
             best(&failing, &[named, unnamed, "12:00:02 WARN page not found: /a.png"]),

@@ -18,6 +18,7 @@ use crate::{
     logs::{self, ServiceLog},
     network::Response,
     path::{Hop, MAX_HOPS, Reason, is_same_address},
+    recovery::Repair,
     response,
     scene::Scene,
     suspect::{Harm, Strength, Suspect},
@@ -26,8 +27,9 @@ use crate::{
 };
 
 impl Walk<'_> {
-    fn traffic(&self, responses: &[Response], logs: &[ServiceLog], breakdown: &Breakdown) -> Traffic {
-        let mut traffic = Traffic::new(self.url.as_ref(), responses, logs, self.start);
+    fn traffic(&self, scene: &Scene, responses: &[Response], logs: &[ServiceLog], breakdown: &Breakdown) -> Traffic {
+        let repairs = Repair::find(scene, &self.path, logs);
+        let mut traffic = Traffic::new(self.url.as_ref(), responses, logs, &repairs, self.start);
         if traffic.symptom.is_some() {
             return traffic;
         }
@@ -118,6 +120,11 @@ impl Walk<'_> {
         {
             investigation.at_hop(0).suspect(suspect);
         }
+        let unconfirmed = traffic.ended.as_ref().filter(|ended| !ended.is_confirmed);
+        if let Some(ended) = unconfirmed.filter(|_| traffic.symptom.is_none()) {
+            let reason = text!("No request is known to have succeeded since {}", ended.until);
+            investigation.gap(Coverage::hidden("response", reason).with_remedy(text!("name a URL that failed")));
+        }
         if let Some((count, last)) = traffic.past_failures {
             investigation.noted(text!(
                 "requests that failed earlier: {}, until {} (`--since 1h` examines them)",
@@ -133,6 +140,11 @@ impl Walk<'_> {
         if let Some((mut symptom, entry)) = traffic.symptom.clone().zip(self.path.hops.first()) {
             symptom.main_source.clone_from(&traffic.main_source);
             facts.push(Fact::new(entry.entity(), self.start, Detail::Symptom(symptom)));
+        }
+        if let Some((ended, entry)) = traffic.ended.as_ref().zip(self.path.hops.first())
+            && traffic.symptom.is_none()
+        {
+            facts.push(ended.to_fact(entry.entity()));
         }
         for mut suspect in self.investigation.results().suspects {
             add_changes(scene, &mut suspect, self.start);
@@ -163,7 +175,7 @@ impl Walk<'_> {
 
     /// Stores what is known before the checks of the hops end, in case the investigation reaches its deadline.
     pub(super) fn store_outline(&self, scene: &Scene, responses: &[Response], logs: &[ServiceLog]) {
-        let traffic = self.traffic(responses, logs, &Breakdown::default());
+        let traffic = self.traffic(scene, responses, logs, &Breakdown::default());
         let times = HopTimes {
             waiting: &[],
             slowest: None,
@@ -190,7 +202,7 @@ impl Walk<'_> {
             &[]
         };
         let breakdown = entry.map(|it| timing::breakdown(&scene, it, timed)).unwrap_or_default();
-        let mut traffic = self.traffic(&responses, &logs, &breakdown);
+        let mut traffic = self.traffic(&scene, &responses, &logs, &breakdown);
         if self.url.is_none() {
             let (path, start) = (&self.path, self.start);
             crate::work::examine(

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     logs::is_local_refusal,
+    recovery::{EndedFailures, have_ceased},
     suspect::Harm,
     symptom::{MAX_COMPARED, RECENT, Symptom},
 };
@@ -60,6 +61,8 @@ pub(super) struct Circumstances {
 pub(super) struct LoggedWork {
     /// The harm, and the lines that it counts.
     pub(super) failing: Option<(Symptom, FailedWork)>,
+    /// That harm, if its steady lines have ceased in a log that has no successes. It is over if the work goes on.
+    pub(super) ceased: Option<EndedFailures>,
     /// The number of recent successes.
     pub(super) succeeded: usize,
     /// The number of recent failures, with the refusals that are failures.
@@ -106,11 +109,14 @@ pub(super) fn judge(all: &[Attempt<'_>], circumstances: Circumstances) -> Logged
         let is_due = attempt.time > last_outcome && attempt.time < now.before(USUAL_TASK_TIME);
         attempt.kind == AttemptKind::Admission && is_due && attempt.time >= now.before(MAX_FAILURE_AGE)
     };
+    let last_success = all.iter().rfind(|attempt| attempt.kind == AttemptKind::Success);
+    let hides_successes = circumstances.may_hide_successes && last_success.is_none();
     LoggedWork {
+        ceased: (failures.as_ref().filter(|_| hides_successes)).and_then(|failures| failures.ceased(now)),
         failing: failures.map(|failures| failures.into_symptom(now)),
         succeeded: recent.clone().filter(|attempt| attempt.is_success()).count(),
         failed: recent.filter(|attempt| is_failed(attempt)).count(),
-        last_success: (all.iter().rfind(|attempt| attempt.kind == AttemptKind::Success)).map(|attempt| attempt.time),
+        last_success: last_success.map(|attempt| attempt.time),
         new_strangers: count_since(now, &is_stranger),
         is_refusing: count_since(now.before(MAX_REFUSAL_DELAY), &|attempt| attempt.is_refusal()) > 0,
         unfinished: count_since(last_outcome.max(started), &is_overdue),
@@ -127,6 +133,19 @@ struct Failures<'a> {
 }
 
 impl Failures<'_> {
+    fn ceased(&self, now: Timestamp) -> Option<EndedFailures> {
+        let times = Vec::from_iter(self.attempts.iter().map(|attempt| attempt.time));
+        let (since, last) = (*times.first()?, self.attempts.last()?);
+        have_ceased(&times, now).then(|| EndedFailures {
+            text: text!("{subject} logged {}", qd_host_rules::gist(&last.entry.message)),
+            count: times.len(),
+            since,
+            until: last.time,
+            repair: None,
+            is_confirmed: false,
+        })
+    }
+
     fn into_symptom(self, now: Timestamp) -> (Symptom, FailedWork) {
         // An error beside a known failure is its reason or its effect, and is weighed as any other line.
         let has_stated = self.attempts.iter().any(|attempt| attempt.kind != AttemptKind::Error);

@@ -121,7 +121,10 @@ impl Subject<'_> {
         if has_failure {
             return;
         }
-        if let Some((symptom, lines)) = work.failing {
+        let has_ceased = self.position == 0 && work.ceased.is_some();
+        if has_ceased && self.has_requests(self.own_requests(), work.new_strangers) {
+            traffic.ended.clone_from(&work.ceased);
+        } else if let Some((symptom, lines)) = work.failing {
             let step = text!("{}: {}", self.service.name(), symptom.text.clone());
             self.investigation.failed(step);
             (traffic.symptom, traffic.failed_work) = (Some(symptom), lines);
@@ -202,8 +205,7 @@ impl Subject<'_> {
         if results.working_hops.contains(&self.position) || self.entries().any(|entry| is_served(&entry)) {
             return;
         }
-        let own_requests = results.sent.iter().map(|sent| u64::from(sent.count)).sum();
-        let has_requests = self.has_requests(own_requests, work.new_strangers);
+        let has_requests = self.has_requests(self.own_requests(), work.new_strangers);
         let span = HumanDuration(RECENT);
         let unknown = match (work.succeeded, work.failed) {
             _ if work.unfinished > 0 => text!(
@@ -250,6 +252,11 @@ impl Subject<'_> {
             text!("let it log the work that succeeds, or name a URL that depends on it")
         };
         self.investigation.gap(gap.with_remedy(remedy));
+    }
+
+    fn own_requests(&self) -> u64 {
+        let sent = self.investigation.results().sent;
+        sent.iter().map(|sent| u64::from(sent.count)).sum()
     }
 
     /// Returns whether the service got requests during the investigation, other than ours and those of strangers.

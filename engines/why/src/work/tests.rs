@@ -54,6 +54,27 @@ fn failures_since_the_last_success_are_a_symptom_until_work_succeeds_again() {
 }
 
 #[test]
+fn only_steady_errors_cease_when_they_stay_away() {
+    let has_ceased = |errors: usize, pause: usize| {
+        let mut log = ServiceLog::default();
+        let line = |second: usize| format!("2020-01-01T11:59:{second:02}Z ERROR cannot open prices\n");
+        let text = String::from_iter((60 - pause - errors..60 - pause).map(line));
+        Scanner::new(text.as_bytes(), NOW).scan(text.as_bytes(), &mut |entry| log.entries.push(LogEntry::new(entry)));
+        let circumstances = Circumstances {
+            started: NOW.before(Duration::from_secs(86_400)),
+            now: NOW,
+            may_hide_successes: true,
+        };
+        let work = judge::judge(&attempts::read(&[&log], None), circumstances);
+        assert!(work.failing.is_some());
+        work.ceased.is_some()
+    };
+    assert!(has_ceased(30, 20));
+    assert!(!has_ceased(30, 3));
+    assert!(!has_ceased(6, 50));
+}
+
+#[test]
 fn a_share_of_failures_is_a_symptom_only_if_it_is_large_and_new() {
     let half = [DEFERRED, SENT].repeat(100);
     assert_eq!(
