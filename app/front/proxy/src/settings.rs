@@ -99,19 +99,20 @@ fn load_capture_size(source: &Source, session: &SessionOptions) -> bool {
     session.set_capture_size(size) != size
 }
 
-/// Reloads a configuration file, including its capture size, which is no part of the plan.
+/// Reloads a configuration file, including its capture size, which is no part of the plan. Returns the changes and
+/// the warnings.
 pub(crate) async fn reload(
     source: &Source,
     handle: &qd_core::EngineHandle<ProxyEngine>,
     session: &SessionOptions,
-) -> Result<Changes, String> {
-    let mut changes = source.reload(handle).await?;
+) -> Result<(Changes, Vec<String>), String> {
+    let (mut changes, warnings) = source.reload_with_warnings(handle).await?;
     let (source, session) = (source.clone(), session.clone());
     let has_changed = tokio::task::spawn_blocking(move || load_capture_size(&source, &session)).await;
     if has_changed.map_err(|error| error.to_string())? {
         changes.changed.push("captureSize".to_owned());
     }
-    Ok(changes)
+    Ok((changes, warnings))
 }
 
 /// Parses lines of `Name: value`. An empty value removes the header, as in curl.

@@ -139,7 +139,7 @@ pub enum Verify {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClusterTls {
-    /// CA certificates; default: the system's.
+    /// CA certificates, as a file or [PEM text](crate::inline_pem); default: the system's.
     pub ca: Option<PathBuf>,
     /// The name for SNI and verification; default: the endpoint's host.
     pub server_name: Option<String>,

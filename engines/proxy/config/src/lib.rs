@@ -38,7 +38,7 @@ pub use cors::Cors;
 pub use filter::{Direct, Filter, HeaderEdit, HeaderValue, Mirror, PathEdit, Redirect, Rewrite};
 pub use listener::{
     Admin, CertificateFiles, ClientAuth, Intercept, Listener, ListenerLimits, ListenerTimeouts, ListenerTls, Mode,
-    Protocol, TlsMode,
+    Protocol, TlsMode, inline_pem,
 };
 pub use load::{
     AccessFormat, AccessLog, Config, LoadError, LoadedConfig, MAX_CAPTURE_SIZE, Shutdown, Tracing, capture_size, load,

@@ -1,6 +1,6 @@
 //! Listener settings.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -62,6 +62,13 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
+pub(crate) const PEM_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
+
+/// Returns the value of a CA setting if it holds the certificates themselves, as PEM text, instead of a file's path.
+pub fn inline_pem(ca: &Path) -> Option<&str> {
+    ca.to_str().filter(|text| text.contains(PEM_CERTIFICATE))
+}
+
 /// The TLS mode of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 pub enum TlsMode {
@@ -91,7 +98,7 @@ pub struct ListenerTls {
     pub mode: TlsMode,
     /// Server certificates. The one that matches the SNI is used, else the first.
     pub certificates: Vec<CertificateFiles>,
-    /// CA certificates for verifying clients.
+    /// CA certificates for verifying clients: a file, or [PEM text](inline_pem).
     pub client_ca: Option<PathBuf>,
     /// Whether a client certificate is required. Only used with `clientCa`.
     pub client_auth: ClientAuth,

@@ -211,7 +211,7 @@ fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded
         }
         take_capture_size(&mut root).map_err(|error| vec![error])?;
         let workers = WorkerEntries::take_from(&mut root)?;
-        let mut warnings = gateway::translate(&mut root, manifests)?;
+        let mut warnings = gateway::translate(&mut root, &manifests)?;
         let mut config: Config = decode_all(&root)?;
         let worker_errors = workers.complete(&mut config, dir);
         let mut findings = check(&config);
@@ -351,7 +351,7 @@ fn resolve_paths(config: &mut Config, dir: &Path) {
         paths.extend([&mut tls.ca, &mut tls.certificate, &mut tls.key].into_iter().flatten());
     }
     let is_in_root = std::env::current_dir().is_ok_and(|current| current.parent().is_none());
-    for path in paths {
+    for path in paths.into_iter().filter(|path| crate::inline_pem(path).is_none()) {
         *path = qd_os::path::expand(&path.to_string_lossy());
         if !path.exists() && (is_in_root || dir.join(&path).exists()) {
             *path = dir.join(&path);

@@ -4,12 +4,17 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use qd_proxy_policy::access::Verdict;
-use qd_proxy_policy::retry::{Methods, OnError, RetryPolicy};
+use qd_proxy_policy::retry::{Methods, OnError, RetryPolicy, TIMED_OUT};
 use qd_proxy_policy::{AccessPolicy, AccessRule, BudgetConfig, GrpcCode, Identity, RateLimit};
 use qd_tree::{ConfigError, Node, Spanned, carry};
 use serde::{Deserialize, Deserializer};
 
 use crate::value;
+
+pub(crate) const MAX_ATTEMPTS: u32 = 100;
+pub(crate) const MAX_BUDGET_RATIO: f64 = 1_000.0;
+/// The entry of `codes` that stands for [`TIMED_OUT`].
+pub(crate) const TIMEOUT_CODE: &str = "timeout";
 
 /// Retry settings.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,6 +27,9 @@ pub struct Retry {
 
 fn statuses(node: &Node) -> Result<std::ops::RangeInclusive<u16>, ConfigError> {
     let text = value::text(node)?;
+    if text == TIMEOUT_CODE {
+        return Ok(TIMED_OUT..=TIMED_OUT);
+    }
     let wrong = || {
         ConfigError::new(format!(
             "invalid status `{text}`: expected 400-599, as in 503 or 500-504"
@@ -113,10 +121,10 @@ impl<'de> Deserialize<'de> for Retry {
         let default = RetryPolicy::default();
         // A `retry` table implies at least one retry.
         let attempts = table.attempts.unwrap_or(1);
-        if attempts > 100 {
+        if attempts > MAX_ATTEMPTS {
             return Err(D::Error::custom("invalid `attempts`: expected 0-100"));
         }
-        if !(0.0..=1_000.0).contains(&table.budget.ratio) {
+        if !(0.0..=MAX_BUDGET_RATIO).contains(&table.budget.ratio) {
             return Err(D::Error::custom("invalid budget `ratio`: expected 0-1000"));
         }
         let list = |nodes: Option<Vec<Node>>| nodes.map(|n| n.iter().map(statuses).collect::<Result<Vec<_>, _>>());

@@ -19,12 +19,15 @@ use crate::time::nanos;
 /// Bytes of a request's body that are kept for a retry.
 pub const MAX_REPLAY: usize = 64 * 1024;
 
+/// The status of an attempt that timed out before its response. See [`RetryPolicy::has_retry_timeout`].
+pub const TIMED_OUT: u16 = 0;
+
 /// The retry policy of a route.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RetryPolicy {
     /// Retries after the first try; 0 for none.
     pub attempts: u32,
-    /// Retryable HTTP statuses.
+    /// Retryable HTTP statuses, which may include [`TIMED_OUT`].
     pub statuses: Vec<RangeInclusive<u16>>,
     /// Retryable gRPC codes.
     pub grpc: Vec<GrpcCode>,
@@ -154,6 +157,12 @@ pub fn is_idempotent(method: &str) -> bool {
 }
 
 impl RetryPolicy {
+    /// Returns whether the timeout of an attempt only serves to start a retry, as Linkerd's does. It is then retried
+    /// whatever `on_error` is, and the last attempt is exempt from it.
+    pub fn has_retry_timeout(&self) -> bool {
+        self.wants(AttemptOutcome::Status(TIMED_OUT))
+    }
+
     fn wants(&self, ended: AttemptOutcome) -> bool {
         match ended {
             AttemptOutcome::Status(status) => self.statuses.iter().any(|range| range.contains(&status)),

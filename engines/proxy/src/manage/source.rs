@@ -126,11 +126,21 @@ impl Source {
 
     /// Reloads the plan and applies it. Fails if the plan is rejected. The current one stays active.
     pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<Changes, String> {
+        self.reload_with_warnings(handle).await.map(|(changes, _)| changes)
+    }
+
+    /// Like [`Source::reload`], but also returns the rendered warnings of the new configuration.
+    pub async fn reload_with_warnings(
+        &self,
+        handle: &EngineHandle<ProxyEngine>,
+    ) -> Result<(Changes, Vec<String>), String> {
         let source = self.clone();
         let read = tokio::task::spawn_blocking(move || source.read()).await;
         let read = read.map_err(|error| error.to_string())??;
         match handle.ask(Command::Apply(Box::new(read.plan))).await {
-            Ok(Reply::Applied(result)) => result.map_err(|e| e.to_string()),
+            Ok(Reply::Applied(result)) => result
+                .map(|changes| (changes, read.warnings))
+                .map_err(|e| e.to_string()),
             Ok(_) => Err("unexpected reply from the proxy".to_owned()),
             Err(e) => Err(e.to_string()),
         }

@@ -144,7 +144,11 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 }
 
 fn roots(path: Option<&Path>) -> Result<RootCertStore, TlsError> {
-    let ca = path.map(|path| certificates(path, "the CA file")).transpose()?;
+    let read = |path: &Path| match qd_proxy_config::inline_pem(path) {
+        Some(pem) => qd_tls::parse_certificates(pem.as_bytes()).map_err(invalid_ca),
+        None => certificates(path, "the CA file"),
+    };
+    let ca = path.map(read).transpose()?;
     qd_tls::roots(ca).map_err(invalid_ca)
 }
 

@@ -266,6 +266,7 @@ async fn tries(
         false => scratch.replay.clear(),
     }
     let attempts = route_state.route.retry.policy.attempts;
+    let has_retry_timeout = attempts > 0 && route_state.route.retry.policy.has_retry_timeout();
     if attempts > 0 {
         route_state.budget.lock().deposit(cx.shared.clock.mono());
     }
@@ -294,6 +295,8 @@ async fn tries(
             capture.flow.set_upstream(Some(&route_state.route.name), &endpoint.name);
             capture.flow.set_stage(Stage::Connecting);
         }
+        let is_exempt = has_retry_timeout && sum.attempts - free > attempts;
+        let attempt_timeout = route_state.route.attempt_timeout.filter(|_| !is_exempt);
         let runner = AttemptRunner {
             cx,
             state,
@@ -304,7 +307,7 @@ async fn tries(
             options,
             times: Times {
                 total,
-                attempt: route_state.route.attempt_timeout.map(|t| Instant::now() + t),
+                attempt: attempt_timeout.map(|t| Instant::now() + t),
                 idle: route_state.route.idle_timeout.unwrap_or(state.plan.bounds.idle_timeout),
                 now: begun,
             },
@@ -337,9 +340,10 @@ async fn tries(
                 if attempts == 0 {
                     return Err(fault);
                 }
-                let ended = match fault.is_before_request() {
-                    true => AttemptOutcome::Unsent,
-                    false => AttemptOutcome::NoAnswer,
+                let ended = match fault {
+                    Fault::AttemptTimeout if has_retry_timeout => AttemptOutcome::Status(policy::TIMED_OUT),
+                    _ if fault.is_before_request() => AttemptOutcome::Unsent,
+                    _ => AttemptOutcome::NoAnswer,
                 };
                 match runner.retry_backoff(ended, scratch, sum) {
                     Some(wait) => (Some(fault), wait),

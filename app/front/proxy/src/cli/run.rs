@@ -266,7 +266,10 @@ async fn serve(
             print_stderr("cannot reload: the proxy has no configuration file");
         } else if again {
             match settings::reload(source, handle, session).await {
-                Ok(changes) => print_stderr(&format!("reloaded: {}", changes.summary())),
+                Ok((changes, warnings)) => {
+                    print_warnings(&warnings);
+                    print_stderr(&format!("reloaded: {}", changes.summary()));
+                }
                 Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
             }
         }

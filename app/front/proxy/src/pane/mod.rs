@@ -261,8 +261,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     if pane.view.source.is_none() {
         pane.cx.show_tab(rows::WORKER_LOG);
     }
-    if let Some(warning) = loaded.warnings.first() {
-        pane.cx.error(warning.replace('\n', " "));
+    if let Some(warning) = summarize_warnings(&loaded.warnings) {
+        pane.cx.error(warning);
     }
     let (handle, outlet) = (&*pane.view.handle, context.outlet);
     context.publish(handle);
@@ -320,12 +320,24 @@ async fn reload(
     session: &SessionOptions,
 ) -> Result<String, String> {
     match settings::reload(source, handle, session).await {
-        Ok(changes) => Ok(format!("reloaded: {}", changes.summary())),
+        Ok((changes, warnings)) => Ok(match summarize_warnings(&warnings) {
+            Some(warning) => format!("reloaded: {}; warning: {warning}", changes.summary()),
+            None => format!("reloaded: {}", changes.summary()),
+        }),
         Err(error) => Err(format!(
             "reload failed; the current configuration stays active: {}",
             error.replace('\n', " ")
         )),
     }
+}
+
+/// Returns the first warning on one line, and the number of the others.
+fn summarize_warnings(warnings: &[String]) -> Option<String> {
+    let first = warnings.first()?.replace('\n', " ");
+    Some(match warnings.len() {
+        1 => first,
+        count => format!("(1 of {count}; see `qd proxy check`) {first}"),
+    })
 }
 
 impl Drop for ProxyView {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use qd_tree::{ConfigError, Node, Spanned};
 use serde::Deserialize;
 
+use super::certificates::{Certificates, ObjectRef};
+use super::tls::{ClientCheck, GatewayTls};
 use super::{Manifest, get_mut, items, push, set, table, take_map, text};
-use crate::{Hostname, TlsMode};
+use crate::{CertificateFiles, Hostname, TlsMode};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -18,6 +20,8 @@ struct GatewaySpec {
     _addresses: Option<Node>,
     #[serde(default, rename = "infrastructure")]
     _infrastructure: Option<Node>,
+    #[serde(default)]
+    tls: GatewayTls,
     listeners: Vec<ListenerSpec>,
 }
 
@@ -39,14 +43,7 @@ pub(super) struct ListenerSpec {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct TlsSpec {
     mode: TlsMode,
-    certificate_refs: Vec<SecretRef>,
-}
-
-#[derive(Deserialize)]
-struct SecretRef {
-    name: Spanned<String>,
-    #[serde(default)]
-    namespace: Option<String>,
+    certificate_refs: Vec<ObjectRef>,
 }
 
 #[derive(Default, Deserialize)]
@@ -127,6 +124,9 @@ pub(super) struct GatewayListener<'a> {
     pub(super) spec: ListenerSpec,
     /// The name of the proxy's listener on this port.
     pub(super) served_by: String,
+    /// The key pair that the Gateway presents to backends.
+    pub(super) identity: Option<CertificateFiles>,
+    client_check: Option<ClientCheck>,
 }
 
 impl GatewayListener<'_> {
@@ -149,7 +149,7 @@ impl GatewayListener<'_> {
         fits_protocol && fits_namespace && (kinds.is_empty() || kinds.iter().any(|own| own.kind == kind))
     }
 
-    fn tls_mode(&self) -> Option<TlsMode> {
+    pub(super) fn tls_mode(&self) -> Option<TlsMode> {
         self.spec.tls.as_ref().map(|tls| tls.mode)
     }
 }
@@ -158,25 +158,28 @@ impl GatewayListener<'_> {
 pub(super) fn translate<'a>(
     root: &mut Node,
     gateways: &'a [Manifest],
+    certificates: &Certificates,
+    warnings: &mut Vec<ConfigError>,
 ) -> Result<Vec<GatewayListener<'a>>, ConfigError> {
-    let (secrets, mut addresses) = (take_map(root, "secrets")?, take_map(root, "ports")?);
+    let mut addresses = take_map(root, "ports")?;
     let mut all: Vec<GatewayListener<'a>> = Vec::new();
     let mut by_port = BTreeMap::new();
     for gateway in gateways {
-        for spec in qd_tree::decode::<GatewaySpec>(&gateway.spec)?.listeners {
-            let (port, span) = (spec.port, spec.protocol.span);
-            let served_by = format!("{}-{port}", spec.protocol.to_ascii_lowercase());
-            let listener = GatewayListener {
-                gateway,
-                spec,
-                served_by,
-            };
+        for listener in read_listeners(gateway, certificates, warnings)? {
+            let (port, span) = (listener.spec.port, listener.spec.protocol.span);
             let conflicts = |other: &GatewayListener<'_>| {
                 other.spec.port == port
                     && (other.served_by != listener.served_by || other.tls_mode() != listener.tls_mode())
             };
             if all.iter().any(conflicts) {
                 return Err(ConfigError::new(format!("port {port} already has another protocol or TLS mode")).at(span));
+            }
+            if all
+                .iter()
+                .any(|other| other.spec.port == port && other.client_check != listener.client_check)
+            {
+                let message = format!("Gateways that share port {port} but differ in `tls.frontend` are unsupported");
+                return Err(ConfigError::new(message).at(span));
             }
             let node = by_port.entry(port).or_insert_with(|| {
                 let address = addresses
@@ -189,7 +192,7 @@ pub(super) fn translate<'a>(
                     ("protocol", protocol),
                 ])
             });
-            add_tls(node, &listener, &secrets)?;
+            add_tls(node, &listener, certificates)?;
             all.push(listener);
         }
     }
@@ -202,11 +205,46 @@ pub(super) fn translate<'a>(
     Ok(all)
 }
 
-fn add_tls(
-    node: &mut Node,
-    listener: &GatewayListener<'_>,
-    secrets: &BTreeMap<String, Node>,
-) -> Result<(), ConfigError> {
+fn read_listeners<'a>(
+    gateway: &'a Manifest,
+    certificates: &Certificates,
+    warnings: &mut Vec<ConfigError>,
+) -> Result<Vec<GatewayListener<'a>>, ConfigError> {
+    let GatewaySpec { tls, listeners, .. } = qd_tree::decode(&gateway.spec)?;
+    let is_https = |spec: &ListenerSpec| {
+        let terminates = spec.tls.as_ref().is_some_and(|tls| tls.mode == TlsMode::Terminate);
+        terminates && spec.protocol.as_str() != "TLS"
+    };
+    let https_ports: Vec<u16> = listeners
+        .iter()
+        .filter(|spec| is_https(spec))
+        .map(|spec| spec.port)
+        .collect();
+    tls.check_ports(&https_ports)?;
+    let identity = tls.identity(gateway, certificates)?;
+    let mut all = Vec::new();
+    for spec in listeners {
+        let mut client_check = None;
+        if is_https(&spec) {
+            client_check = tls.client_check(spec.port, gateway, certificates, warnings)?;
+        } else if tls.verifies_by_default() && (spec.tls.is_some() || https_ports.is_empty()) {
+            // Plain HTTP beside HTTPS is usual, for redirects. The other cases look protected and are not.
+            let name = &spec.name;
+            let message = format!("listener `{name}` does not verify clients: `tls.frontend` applies only to HTTPS");
+            warnings.push(ConfigError::new(message).at(spec.protocol.span));
+        }
+        all.push(GatewayListener {
+            gateway,
+            served_by: format!("{}-{}", spec.protocol.to_ascii_lowercase(), spec.port),
+            spec,
+            identity: identity.clone(),
+            client_check,
+        });
+    }
+    Ok(all)
+}
+
+fn add_tls(node: &mut Node, listener: &GatewayListener<'_>, certificates: &Certificates) -> Result<(), ConfigError> {
     let Some(spec) = &listener.spec.tls else {
         return Ok(());
     };
@@ -215,21 +253,12 @@ fn add_tls(
     if spec.mode == TlsMode::Passthrough {
         set(&mut tls, "mode", text("Passthrough", None));
     }
-    for SecretRef { name, namespace } in spec.certificate_refs.iter().filter(|_| spec.mode == TlsMode::Terminate) {
-        let qualified = format!(
-            "{name}.{}",
-            namespace.as_deref().unwrap_or(listener.gateway.namespace())
-        );
-        let files = [&qualified, name.as_str(), "*"]
-            .into_iter()
-            .find_map(|key| secrets.get(key))
-            .ok_or_else(|| {
-                let example = format!("secrets: {{ {name}: {{ certificate: site.crt, key: site.key }} }}");
-                ConfigError::new(format!(
-                    "secret `{name}` has no files; add `{example}` to the configuration"
-                ))
-                .at(name.span)
-            })?;
+    if let Some(ClientCheck { ca, auth }) = &listener.client_check {
+        set(&mut tls, "clientCa", text(ca, None));
+        set(&mut tls, "clientAuth", text(*auth, None));
+    }
+    for secret in spec.certificate_refs.iter().filter(|_| spec.mode == TlsMode::Terminate) {
+        let files = certificates.key_pair(secret, listener.gateway.namespace())?;
         if !items(&tls, "certificates").contains(files) {
             push(&mut tls, "certificates", files.clone());
         }

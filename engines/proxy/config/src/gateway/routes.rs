@@ -4,8 +4,8 @@ use qd_tree::{ConfigError, Node, NodeValue, Spanned};
 use serde::Deserialize;
 
 use super::listeners::GatewayListener;
-use super::{Manifest, array, get_mut, items, items_mut, names, push, set, table, text};
-use crate::Hostname;
+use super::{Manifest, array, get_mut, items, items_mut, names, push, responds, set, table, text};
+use crate::{Hostname, TlsMode};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,15 +35,16 @@ struct Parent {
 /// Host names in the order of the manifest. An empty list stands for all.
 type Hosts = Vec<Hostname>;
 
-/// Adds a route to `root`, once for each set of host names that its listeners leave it.
+/// Adds a route to `root`, once for each set of host names that its listeners leave it. `node` replaces its `spec`.
 pub(super) fn translate(
     root: &mut Node,
     route: &Manifest,
+    node: &Node,
     listeners: &[GatewayListener<'_>],
     namespaces: &[Manifest],
     warnings: &mut Vec<ConfigError>,
 ) -> Result<(), ConfigError> {
-    let spec: RouteSpec = qd_tree::decode(&route.spec)?;
+    let spec: RouteSpec = qd_tree::decode(node)?;
     let mut attachments: Vec<(&str, Hosts)> = Vec::new();
     let mut is_everywhere = spec.parent_refs.is_empty();
     for parent in &spec.parent_refs {
@@ -67,7 +68,8 @@ pub(super) fn translate(
                 return Err(ConfigError::new(message).at(parent.name.span));
             } else {
                 is_everywhere = true;
-                if parent.section_name.is_some() {
+                let is_ambiguous = !is_gateway && names(root, "listeners").count() > 1;
+                if parent.section_name.is_some() || is_ambiguous {
                     warnings.push(route.finding(&format!(
                         "is attached to every listener, because none is named `{wanted}`"
                     )));
@@ -88,6 +90,12 @@ pub(super) fn translate(
             if let Some(hosts) = intersect(listener.spec.hostname.as_ref(), &spec.hostnames) {
                 attach(&mut attachments, &listener.served_by, hosts);
                 is_attached = true;
+                if route.kind.as_str() == "TLSRoute" && listener.tls_mode() == Some(TlsMode::Terminate) {
+                    let name = &listener.spec.name;
+                    warnings.push(route.finding(&format!(
+                        "is unsupported on listener `{name}`, which terminates TLS; use a TCPRoute"
+                    )));
+                }
             }
         }
         if !is_attached {
@@ -110,7 +118,7 @@ pub(super) fn translate(
     }
     let span = route.kind.span;
     for (hosts, parents) in groups {
-        let mut node = route.spec.clone();
+        let mut node = node.clone();
         apply_defaults(&mut node, route)?;
         set(&mut node, "kind", text(route.kind.as_str(), span));
         set(&mut node, "name", text(unused_name(root, &route.full_name()), span));
@@ -189,10 +197,7 @@ fn apply_defaults(spec: &mut Node, route: &Manifest) -> Result<(), ConfigError> 
                 );
             }
         }
-        let responds = items(rule, "filters")
-            .iter()
-            .any(|filter| filter.get("requestRedirect").or(filter.get("directResponse")).is_some());
-        if is_http && !responds && items(rule, "backendRefs").is_empty() {
+        if is_http && !responds(rule) && items(rule, "backendRefs").is_empty() {
             // Such a rule responds with 500, so there is no request to rewrite.
             if let Some(NodeValue::Array(filters)) = get_mut(rule, "filters").map(|filters| &mut filters.value) {
                 filters.retain(|filter| filter.get("urlRewrite").is_none());
