@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use clap::{ArgMatches, Subcommand};
-use qd_pane::{Extension, extension};
+use qd_pane::{Extension, Fronts, extension};
 use serde_json::Value;
 
 use crate::{Cli, Failure};
@@ -148,6 +148,14 @@ extension! {
         kind: &'static str,
         /// Returns the state of the engine at a socket.
         query: fn(&Path) -> Option<Value>,
+    }
+}
+
+extension! {
+    /// The search for a service's logs by its name, as `qd logs NAME` does it. It may block.
+    ServiceLogLookup {
+        /// Returns the paths and URLs of the logs. A file with that name is never one of them.
+        locations: fn(Fronts, &str) -> Result<Vec<String>, Failure>,
     }
 }
 

@@ -22,7 +22,7 @@ pub mod words;
 pub use cli::{Cli, parse_millis, parse_seconds};
 pub use extensions::{
     Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, KeyWriter, LegacyState, LocationResolver,
-    RootHandler, ShortFlag, StoreClient,
+    RootHandler, ServiceLogLookup, ShortFlag, StoreClient,
 };
 pub use failure::{Failure, ResultExt};
 pub use process::{

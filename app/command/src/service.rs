@@ -18,14 +18,17 @@ use crate::session;
 
 /// Returns the output of a request that has succeeded.
 fn request(words: &[&str]) -> Option<String> {
-    let name = session::current_session()?;
+    request_in(&session::current_session()?, words)
+}
+
+fn request_in(name: &str, words: &[&str]) -> Option<String> {
     let request = ActionRequest {
         words: words.iter().map(|word| (*word).to_owned()).collect(),
         cwd: None,
         from_pane: None,
     };
     match session::sockets()
-        .ask_unless_stuck(&name, Purpose::Action(request))
+        .ask_unless_stuck(name, Purpose::Action(request))
         .ok()?
     {
         ServerMsg::Action(reply) if reply.status == 0 => Some(reply.output),
@@ -41,9 +44,14 @@ pub fn has_root_view() -> bool {
 
 /// Adds a record to the session in whose pane this command runs. Returns false outside a session, or if it is refused.
 pub fn record(event: &str, body: &str, fields: &[(&str, &str)]) -> bool {
+    session::current_session().is_some_and(|session| record_in(&session, event, body, fields))
+}
+
+/// Adds a record to a session. Returns false if that does not run, or refuses it.
+pub fn record_in(session: &str, event: &str, body: &str, fields: &[(&str, &str)]) -> bool {
     let fields = Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}={value}")));
     let words = [RECORD_REQUEST, event, body].into_iter();
-    request(&Vec::from_iter(words.chain(fields.iter().map(String::as_str)))).is_some()
+    request_in(session, &Vec::from_iter(words.chain(fields.iter().map(String::as_str)))).is_some()
 }
 
 /// Brings the recording of the session in whose pane this command runs up to date, and returns its path.

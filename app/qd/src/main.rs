@@ -13,6 +13,7 @@ mod tests;
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The man page lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
     "host" ["kernel", "why", "top"] => qd_front_host::FRONT, qd_front_kernel::FRONT;
+    "mcp" => qd_front_mcp::FRONT;
     "fleet" => qd_front_fleet::FRONT;
     "probe" ["traffic"] => qd_front_traffic::FRONT, qd_front_probe::FRONT;
     "vm" ["firecracker", "guests"] => #[cfg(target_arch = "x86_64")] qd_front_vm::FRONT;

@@ -79,6 +79,11 @@ pub fn open(path: &Path) -> io::Result<File> {
     or_open_as_root(File::open(path), path)
 }
 
+/// Opens a file as the user, if the helper would accept it as a log. Any other path fails with `PermissionDenied`.
+pub fn open_only_log(path: &Path) -> io::Result<File> {
+    crate::helper::logs::open(path)
+}
+
 /// Returns the result of opening a file, or else the helper's descriptor if that was denied.
 pub fn or_open_as_root(opened: io::Result<File>, path: &Path) -> io::Result<File> {
     or_as_root(opened, path, |helper, name| {

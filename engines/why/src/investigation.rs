@@ -1,6 +1,7 @@
 //! The shared state to which checks report.
 
 use std::{
+    net::{IpAddr, SocketAddr},
     sync::{Arc, mpsc},
     time::Instant,
 };
@@ -10,7 +11,7 @@ use qd_core::{Clock, RealClock, TimeContext, Timestamp};
 use qd_diagnosis::{Coverage, Text, Visibility, Window, text};
 use qd_redact::Redactor;
 
-use crate::{Check, CheckStatus, Sent, SentKind, suspect::Suspect};
+use crate::{Check, CheckStatus, Sent, SentKind, scope::AllowedHosts, suspect::Suspect};
 
 /// Everything that the checks have reported.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +40,7 @@ pub(crate) struct Investigation {
     results: Arc<Mutex<Results>>,
     progress: Option<mpsc::Sender<Option<Check>>>,
     is_passive: bool,
+    allowed_hosts: Option<Arc<AllowedHosts>>,
     hop: Option<usize>,
     /// In a draft, the investigation that permits and counts what is sent.
     parent: Option<Arc<Self>>,
@@ -51,6 +53,36 @@ impl Investigation {
             progress,
             ..Self::default()
         }
+    }
+
+    /// Restricts what is sent to this machine and these hosts, if there is a list.
+    pub(crate) fn with_allowed_hosts(self, hosts: Option<&[String]>) -> Self {
+        Self {
+            allowed_hosts: hosts.map(|hosts| Arc::new(AllowedHosts::new(hosts))),
+            ..self
+        }
+    }
+
+    /// Returns whether a name may be looked up.
+    pub(crate) fn allows_name(&self, name: &str) -> bool {
+        self.allowed_hosts.as_ref().is_none_or(|hosts| hosts.has_name(name))
+    }
+
+    /// Records the addresses of a name, which are allowed if the name is.
+    pub(crate) fn add_resolved(&self, name: &str, addresses: &[IpAddr]) {
+        if let Some(hosts) = &self.allowed_hosts {
+            hosts.add_resolved(name, addresses);
+        }
+    }
+
+    /// Returns whether an address of another machine may be contacted. If it may not, reports a gap.
+    pub(crate) fn allows_remote(&self, address: SocketAddr) -> bool {
+        let is_allowed = (self.allowed_hosts.as_ref()).is_none_or(|hosts| hosts.has_address(address.ip()));
+        if !is_allowed {
+            let reason = format!("Nothing was sent to {address}, which is neither this machine nor an allowed host");
+            self.gap(Coverage::hidden("checks", reason));
+        }
+        is_allowed
     }
 
     /// Returns a handle whose suspects belong to a hop of the path.

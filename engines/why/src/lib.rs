@@ -25,6 +25,7 @@ mod requests;
 mod response;
 mod run;
 mod scene;
+mod scope;
 mod services;
 mod site;
 mod storage;

@@ -19,6 +19,9 @@ pub struct Question {
     pub until: Option<Timestamp>,
     /// Whether nothing may be sent: no lookup, connection, request or statement.
     pub is_passive: bool,
+    /// The names and addresses of the only other machines to which something may be sent. The default is any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_hosts: Option<Vec<String>>,
 }
 
 /// The start of the path.

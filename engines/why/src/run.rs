@@ -35,7 +35,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(8);
 pub fn investigate(question: &Question, progress: &mut dyn FnMut(&Check) -> bool) -> Result<Answer, TargetError> {
     let ((sender, checks), start, own) = (mpsc::channel(), now(), question.clone());
     let is_over = question.until.is_some_and(|until| until < start);
-    let investigation = Investigation::new(question.is_passive, Some(sender.clone()));
+    let investigation = Investigation::new(question.is_passive, Some(sender.clone()))
+        .with_allowed_hosts(question.allowed_hosts.as_deref());
     let task = investigation.spawn("the path", move |investigation| {
         let answer = run(investigation, &own, start, is_over);
         let _abandoned = sender.send(None);

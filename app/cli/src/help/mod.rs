@@ -43,6 +43,7 @@ const GROUPS: &[Group] = &[
             ("kernel", "Show the kernel's log, crashes and modules"),
             ("probe", "Trace system events, or profile the CPU"),
             ("report", "Print a redacted Markdown report for a ticket"),
+            ("mcp", "Serve read-only tools to an AI assistant"),
         ],
     ),
     (

@@ -26,7 +26,7 @@ pub(crate) fn run(url: Url<'_>, words: &[String]) -> Result<(), Failure> {
     let quoted = Vec::from_iter(guarded.iter().map(|word| shell_quote(word))).join(" ");
     let script = format!("{FIND_QD}; exec qd {quoted}");
     // ssh would otherwise consume the input of a script's loop.
-    let reads_input = words.iter().any(|word| word == "pipe" || word == "-");
+    let reads_input = words.iter().any(|word| ["pipe", "mcp", "-"].contains(&word.as_str()));
     let run_on = |destination| {
         let input = if reads_input { Stdio::inherit() } else { Stdio::null() };
         Failure::check_status(remote::run(destination, &script, input, print_lines)?)

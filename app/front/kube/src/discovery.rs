@@ -3,9 +3,16 @@
 use std::path::PathBuf;
 
 use qd_kube_client::{ClientConfig, DISTRIBUTION_KUBECONFIGS};
-use qd_pane::choice::{Detector, system_path};
+use qd_pane::choice::{Detector, Launch, Target, TargetFinder, options, system_path};
 
 pub(crate) const DETECTOR: Detector = Detector::new("kube", kube_options);
+
+/// Lists the contexts of the user's kubeconfig.
+pub(crate) const CONTEXTS: TargetFinder = TargetFinder::new("kube-context", |_| {
+    let names = ClientConfig::default().contexts().unwrap_or_default();
+    let target = |name: &String| Target::new(name, "", "read it", Launch::Options(options(&[("context", name)])));
+    names.iter().map(target).collect()
+});
 
 fn kube_options() -> Option<Vec<(String, String)>> {
     let has_context = |kubeconfig: Option<PathBuf>| {

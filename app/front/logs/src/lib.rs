@@ -19,5 +19,10 @@ const VRL_FILTER: &str = "a VRL filter, which can send requests,";
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
     &[pane::KIND],
-    &[&Commands::new::<cli::ViewerCommands>(), &tasks::TASKS, &tasks::FILES],
+    &[
+        &Commands::new::<cli::ViewerCommands>(),
+        &services::LOOKUP,
+        &tasks::TASKS,
+        &tasks::FILES,
+    ],
 );

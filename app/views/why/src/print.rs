@@ -14,7 +14,7 @@ use qd_host_tables::{Item, Row, TableKind};
 use qd_kit::Line;
 use qd_ui::{Glyphs, Role};
 use qd_why::{Answer, Check, Outcome};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{Transcript, plain_text};
 
@@ -32,6 +32,8 @@ enum Format {
     /// A status line, which the path and the short answer replace.
     Short,
     Json,
+    /// As `Json`, with each step, hop and past event as a line of JSON on standard error.
+    DetailedJson,
 }
 
 /// The writer of an investigation to standard output.
@@ -74,6 +76,15 @@ impl Printer {
         printer
     }
 
+    /// Makes a printer of JSON also write each step, hop and past event to standard error, as a line of JSON.
+    #[must_use]
+    pub fn with_details(mut self, has_details: bool) -> Self {
+        if has_details && self.format == Format::Json {
+            self.format = Format::DetailedJson;
+        }
+        self
+    }
+
     /// Prints a step. Returns false if the output is closed.
     pub fn step(&self, check: &Check) -> bool {
         let text = match self.format {
@@ -82,6 +93,10 @@ impl Printer {
                 self.has_status.store(true, Ordering::Relaxed);
                 let status = self.paint(&[self.transcript.status(check)]);
                 format!("{ERASE_LINE}{}", status.trim_end_matches('\n'))
+            }
+            Format::DetailedJson => {
+                print_detail(&json!({"check": check.text, "status": check.status}));
+                return true;
             }
             Format::Short | Format::Json => return true,
         };
@@ -105,7 +120,10 @@ impl Printer {
         match self.format {
             Format::Full => output::print(&self.paint(&self.transcript.answer(answer))),
             Format::Short => output::print(&self.paint(&self.transcript.short_answer(answer))),
-            Format::Json => {
+            Format::Json | Format::DetailedJson => {
+                if self.format == Format::DetailedJson {
+                    print_times(answer);
+                }
                 output::print_json(&findings_json(answer, hosts));
                 let notes = self.transcript.notes(answer);
                 notes.iter().for_each(|note| output::print_stderr(note));
@@ -141,6 +159,19 @@ impl Drop for Printer {
     /// Leaves an empty line for the error of an investigation that has no answer.
     fn drop(&mut self) {
         self.erase_status();
+    }
+}
+
+fn print_detail(detail: &Value) {
+    let _closed = io::stderr().write_all(output::json_line(detail).as_bytes());
+}
+
+fn print_times(answer: &Answer) {
+    for hop in &answer.times {
+        print_detail(&json!({"hop": hop.name, "seconds": hop.time.map(|time| time.as_secs_f64())}));
+    }
+    for event in &answer.timeline {
+        print_detail(&json!({"time": event.time.to_string(), "source": event.source, "event": event.text}));
     }
 }
 

@@ -147,7 +147,7 @@ fn metadata_without_links(path: &Path) -> io::Result<Metadata> {
 }
 
 /// Opens a log for reading. A binary file is refused, unless it is named as compressed.
-pub(super) fn open(path: &Path) -> io::Result<File> {
+pub(crate) fn open(path: &Path) -> io::Result<File> {
     let log = Log::find(path)?;
     // The descriptor of a directory would let the session open what is below it.
     if !log.metadata.is_file() {

@@ -5,7 +5,7 @@
 
 mod child;
 mod daemon;
-mod logs;
+pub(crate) mod logs;
 pub(crate) mod recognize;
 
 use std::{

@@ -33,7 +33,8 @@ impl Question {
     /// Returns the target on a cluster's terms, if a cluster could have it and may be read for it.
     #[must_use]
     pub fn cluster_subject(&self) -> Option<Subject> {
-        if self.is_passive || self.until.is_some_and(|until| until < now()) {
+        let is_restricted = self.is_passive || self.allowed_hosts.is_some();
+        if is_restricted || self.until.is_some_and(|until| until < now()) {
             return None;
         }
         match self.target.as_ref()? {

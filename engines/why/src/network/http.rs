@@ -81,6 +81,9 @@ pub(crate) fn get(investigation: &Investigation, url: &Url, reach: &Reach, timeo
     if url.scheme() == "https" && reach.is_unverified && has_secrets(url) {
         return withhold();
     }
+    if !reach.is_local && !investigation.allows_remote(address) {
+        return None;
+    }
     investigation.permit(SentKind::Request, url.host_str()?).then_some(())?;
     let (mut transfer, started) = (Transfer::default(), Instant::now());
     transfer.response.started = now();

@@ -67,6 +67,8 @@ pub(crate) struct Reach {
     pub(crate) is_unverified: bool,
     /// A process in the client's network namespace, unless that is ours.
     pub(crate) namespace_pid: Option<u32>,
+    /// Whether the dialed address is one of this machine or of its containers.
+    pub(crate) is_local: bool,
 }
 
 /// The result of one GET request.
@@ -135,9 +137,14 @@ fn reach_as(
     };
     let reach = as_client(investigation, scene, caller, namespace, |mut origin| {
         origin.is_failing = is_failing;
+        let reach = reach_from(&origin, endpoint, tls_name);
         Reach {
             namespace_pid: origin.namespace_pid,
-            ..reach_from(&origin, endpoint, tls_name)
+            is_local: reach
+                .dialed
+                .as_ref()
+                .is_some_and(|dialed| scene.localize(dialed).is_some()),
+            ..reach
         }
     });
     reach.unwrap_or_else(|| Reach {
@@ -160,6 +167,7 @@ fn reach_from(origin: &Origin<'_>, endpoint: &Endpoint, tls_name: Option<&str>) 
                     .unwrap_or_default();
             }
             let resolution = name::resolve(origin, name);
+            origin.investigation.add_resolved(name, &resolution.addresses);
             let addresses = resolution
                 .addresses
                 .iter()

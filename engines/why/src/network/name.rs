@@ -122,7 +122,8 @@ pub(super) fn resolve(origin: &Origin<'_>, name: &str) -> Resolution {
         listed
     };
     let is_listed = !listed.addresses.is_empty();
-    if is_listed && (investigation.is_passive() || position("dns").is_none_or(|it| Some(it) >= position("files"))) {
+    let may_look_up = !investigation.is_passive() && investigation.allows_name(name);
+    if is_listed && (!may_look_up || position("dns").is_none_or(|it| Some(it) >= position("files"))) {
         return report_listed(listed);
     }
     let config = match resolv_conf {
@@ -153,6 +154,9 @@ pub(super) fn resolve(origin: &Origin<'_>, name: &str) -> Resolution {
     }
     if let Some(problem) = check_readable(origin, RESOLV_CONF) {
         problem.report(investigation, &endpoint, None);
+    }
+    if !investigation.allows_name(name) {
+        return gap("it is not an allowed host".to_owned());
     }
     let Some(search) = config.search(name, &|server, name, timeout| query(origin, server, name, timeout)) else {
         return gap("no lookup may be sent".to_owned());
@@ -238,7 +242,8 @@ pub(super) fn check_stale(
     let server = config
         .servers
         .first()
-        .filter(|_| resolution.is_from_hosts && dns::is_valid_name(name));
+        .filter(|_| resolution.is_from_hosts && dns::is_valid_name(name))
+        .filter(|_| origin.investigation.allows_name(name));
     let published = server
         .and_then(|it| query(origin, *it, name, SHORT_TIMEOUT))
         .map(|it| it.addresses())

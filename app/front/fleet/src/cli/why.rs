@@ -68,7 +68,7 @@ pub(super) fn run(cli: &Cli, args: &WhyArgs) -> Result<(), Failure> {
         ));
     }
     let printer = if args.hosts.json {
-        Printer::json(cli)
+        Printer::json(cli).with_details(args.verbose)
     } else if args.verbose {
         Printer::text(cli)
     } else {

@@ -102,6 +102,10 @@ fn check_object_question(question: &Question) -> Result<(), Failure> {
         Err(Failure::usage(
             "--passive is unsupported for a Kubernetes object: it sends nothing, and only the API server has the object",
         ))
+    } else if question.allowed_hosts.is_some() {
+        Err(Failure::usage(
+            "--send-only is unsupported for a Kubernetes object: only the API server has the object",
+        ))
     } else if question.since.or(question.until).is_some() {
         Err(Failure::usage(
             "--since and --until are unsupported for a Kubernetes object: use qd kube logs for its past",

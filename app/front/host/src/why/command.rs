@@ -55,6 +55,17 @@ pub(crate) struct WhyArgs {
     verbose: bool,
     #[command(flatten)]
     question: QuestionArgs,
+    /// Send only to this machine and to these hosts, separated by commas, and read no cluster (default: any host on the
+    /// path)
+    #[arg(
+        long,
+        value_name = "HOSTS",
+        value_delimiter = ',',
+        num_args = 0..=1,
+        require_equals = true,
+        conflicts_with_all = ["fleet", "passive", "namespace", "context", "kubeconfig"]
+    )]
+    send_only: Option<Vec<String>>,
     /// Kubernetes namespace of the target (default: that of the context, or else the only one that has the target)
     #[arg(short, long, value_name = "NAME", conflicts_with_all = ["fleet", "passive"])]
     namespace: Option<String>,
@@ -82,12 +93,13 @@ impl qd_command::Command for WhyCommand {
                 "--session ssh:// is unsupported for qd why: use qd fleet why TARGET HOST",
             ));
         }
-        let question = args.question.question(args.target.as_deref())?;
+        let mut question = args.question.question(args.target.as_deref())?;
+        question.allowed_hosts.clone_from(&args.send_only);
         if !args.fleet.is_empty() {
             return Err(exec_fleet(cli, &args, &question));
         }
         let printer = if args.json {
-            Printer::json(cli)
+            Printer::json(cli).with_details(args.verbose)
         } else if args.verbose {
             Printer::text(cli)
         } else {

@@ -8,6 +8,7 @@ use std::path::Path;
 
 pub(crate) use monitor::{Monitor, ServiceRow};
 pub(crate) use names::{LookupError, lookup};
+use qd_command::{Failure, ServiceLogLookup};
 use qd_logs_view::is_location;
 use qd_pane::{
     Fronts,
@@ -15,6 +16,11 @@ use qd_pane::{
 };
 pub(crate) use qd_service_logs::JOURNAL;
 use qd_service_logs::{OpenLog, check_mount, describe_error};
+
+pub(crate) const LOOKUP: ServiceLogLookup = ServiceLogLookup::new(|fronts, name| {
+    let service = lookup(&discover(fronts), name).map_err(Failure::usage)?;
+    Ok(service.locations)
+});
 
 /// Finds the services of all fronts, and the system's logs.
 pub(crate) fn discover(fronts: Fronts) -> ServiceCatalog {

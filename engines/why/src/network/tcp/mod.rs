@@ -59,6 +59,10 @@ impl Attempt {
 }
 
 pub(super) fn connect(origin: &Origin<'_>, to: SocketAddr, timeout: Duration) -> Option<Attempt> {
+    let is_local = origin.scene.localize(&origin.endpoint(to)).is_some();
+    if !is_local && !origin.investigation.allows_remote(to) {
+        return None;
+    }
     let started = Instant::now();
     let result = origin
         .investigation

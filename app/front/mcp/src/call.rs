@@ -1,0 +1,187 @@
+//! Runs a tool, here or on a host of the fleet.
+
+use std::{fs::File, os::fd::AsRawFd, sync::Arc};
+
+use qd_command::{Failure, ResultExt};
+use rmcp::model::JsonObject;
+use serde_json::Value;
+
+use crate::{
+    answer::{Collected, Verdict},
+    child::{Command, Output, Progress},
+    parameters::Arguments,
+    settings::Settings,
+    tools::{HOST, LIMIT, Tool},
+};
+
+const EXIT_PROBLEM: i32 = 1;
+const EXIT_INCOMPLETE: i32 = 3;
+
+/// The work that a tool makes of its arguments.
+#[derive(Debug)]
+pub(crate) enum Plan {
+    Ready(Collected),
+    Run(Query),
+}
+
+/// A command, and how to read its output.
+#[derive(Debug, Default)]
+pub(crate) struct Query {
+    pub(crate) command: Command,
+    /// The fields of a row that are kept. An empty list keeps all.
+    pub(crate) fields: &'static [&'static str],
+    /// Whether status 1 reports a problem, and not a failure of the command.
+    pub(crate) reports_problems: bool,
+    /// Whether the status is a verdict.
+    pub(crate) has_verdict: bool,
+    /// Whether the command prints the oldest row first.
+    pub(crate) is_reversed: bool,
+    /// The number of rows at which the command stops, and the command that counts all of them.
+    pub(crate) count: Option<(usize, Command)>,
+    pub(crate) file: Option<CheckedFile>,
+}
+
+/// A log that a child reads through this process's descriptor, so that its path cannot be replaced after the check.
+#[derive(Debug)]
+pub(crate) struct CheckedFile {
+    pub(crate) file: File,
+    pub(crate) path: String,
+}
+
+impl CheckedFile {
+    pub(crate) fn location(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
+    }
+
+    /// Replaces the descriptor's path by the caller's in an output.
+    fn rename(&self, output: &mut Output, settings: &Settings) {
+        let (location, path) = (self.location(), settings.redactor.text(&self.path));
+        for note in &mut output.notes {
+            *note = note.replace(&location, &path);
+        }
+        let descriptor = self.file.as_raw_fd().to_string();
+        for source in output.rows.iter_mut().filter_map(|row| row.get_mut("source")) {
+            if *source == location || *source == descriptor {
+                *source = path.as_ref().into();
+            }
+        }
+    }
+}
+
+/// Returns the whole result of a tool.
+pub(crate) async fn collect(
+    settings: &Arc<Settings>,
+    tool: &'static Tool,
+    arguments: JsonObject,
+    progress: Progress<'_>,
+) -> Result<Collected, Failure> {
+    let mut arguments = Arguments::new(arguments, tool.parameters, settings)?;
+    if let Some(Value::String(host)) = arguments.0.remove(HOST.name) {
+        return collect_on_host(settings, tool, arguments, &host).await;
+    }
+    let limit = arguments.count(LIMIT.name).unwrap_or(usize::MAX);
+    let shared = Arc::clone(settings);
+    // Planning looks for services and opens files.
+    let plan = tokio::task::spawn_blocking(move || (tool.plan)(&arguments, &shared)).await??;
+    let mut collected = match plan {
+        Plan::Ready(mut collected) => {
+            redact(&mut collected, settings);
+            collected
+        }
+        Plan::Run(query) => query.run(settings, progress).await?,
+    };
+    collected.further_rows += collected.rows.len().saturating_sub(limit);
+    collected.rows.truncate(limit);
+    Ok(collected)
+}
+
+/// Has a host's own qd run a tool, so that it checks the path and redacts before it filters.
+async fn collect_on_host(
+    settings: &Settings,
+    tool: &Tool,
+    arguments: Arguments,
+    host: &str,
+) -> Result<Collected, Failure> {
+    let arguments = Value::Object(arguments.0).to_string();
+    let command = Command::new(["mcp", "--call", tool.name, &arguments]).on_host(host);
+    let mut output = command.run(settings, &|_| {}).await?;
+    let Some(result) = output.rows.pop().filter(|_| output.status == 0) else {
+        // A release without the guards rejects their flags.
+        let is_old = output.notes.iter().any(|note| note.contains("unexpected argument '--"));
+        let reason = if is_old {
+            Failure::failed("its qd is too old: it has no `qd mcp`")
+        } else {
+            output.failure()
+        };
+        return Err(Failure::failed(format!("{host}: {reason}")));
+    };
+    let mut collected = serde_json::from_value(result).context(format!("invalid answer of {host}"))?;
+    // That host does not know this user's own rules.
+    redact(&mut collected, settings);
+    Ok(collected)
+}
+
+fn redact(collected: &mut Collected, settings: &Settings) {
+    fn redact_value(value: &mut Value, settings: &Settings) {
+        match value {
+            Value::String(text) => *text = settings.redactor.text(text).into_owned(),
+            Value::Array(items) => items.iter_mut().for_each(|item| redact_value(item, settings)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| redact_value(field, settings)),
+            _ => {}
+        }
+    }
+    for note in &mut collected.notes {
+        *note = settings.redactor.text(note).into_owned();
+    }
+    for value in collected.rows.iter_mut().chain(&mut collected.details) {
+        redact_value(value, settings);
+    }
+}
+
+impl Query {
+    async fn run(self, settings: &Settings, progress: Progress<'_>) -> Result<Collected, Failure> {
+        let mut output = self.command.run(settings, progress).await?;
+        if let Some(file) = &self.file {
+            file.rename(&mut output, settings);
+        }
+        let verdict = match output.status {
+            0 => Verdict::NoProblem,
+            EXIT_PROBLEM if self.reports_problems && !output.rows.is_empty() => Verdict::Problem,
+            EXIT_PROBLEM if self.has_verdict => Verdict::Problem,
+            EXIT_INCOMPLETE => Verdict::CannotTell,
+            _ => return Err(output.failure()),
+        };
+        let mut further_rows = 0;
+        if let Some((limit, count)) = self.count.as_ref().filter(|(limit, _)| output.rows.len() >= *limit) {
+            let counted = count.run(settings, progress).await?;
+            let total = counted.rows.first().and_then(|row| row["count"].as_u64());
+            let total = usize::try_from(total.ok_or_else(|| counted.failure())?)?;
+            further_rows = total.saturating_sub(*limit);
+        }
+        if self.is_reversed {
+            output.rows.reverse();
+        }
+        for row in output.rows.iter_mut().filter_map(Value::as_object_mut) {
+            row.retain(|name, _| self.fields.is_empty() || self.fields.contains(&name.as_str()));
+        }
+        // A check that passed matters least when the answer is cut.
+        output.details.sort_by_key(|detail| detail["status"] == "passed");
+        Ok(Collected {
+            verdict: self.has_verdict.then_some(verdict),
+            is_incomplete: output.status == EXIT_INCOMPLETE,
+            notes: output.notes,
+            rows: output.rows,
+            further_rows,
+            details: output.details,
+        })
+    }
+}
+
+impl From<Command> for Query {
+    fn from(command: Command) -> Self {
+        Self {
+            command,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The tool over `qd kube findings`, and the contexts that it may read.
+
+use qd_command::Failure;
+use qd_pane::choice::TargetFinder;
+
+use super::{LIMIT, ROW_FILTER, Tool, with_options};
+use crate::{
+    call::Plan,
+    child::Command,
+    parameters::{Arguments, Kind, Parameter, name_list},
+    settings::Settings,
+};
+
+pub(super) const PROBLEMS: Tool = Tool {
+    name: "cluster_problems",
+    description: "Lists a Kubernetes cluster's problems, each with its cause, evidence and next step: pods that crash or \
+        cannot start, stuck rollouts, Services without endpoints, sick nodes. Use it for anything that runs in Kubernetes.",
+    parameters: &[
+        Parameter::new("namespace", Kind::Text, "One namespace (default: all)"),
+        Parameter::new(
+            "context",
+            Kind::Text,
+            "The name of a kubeconfig context (default: the current one)",
+        ),
+        ROW_FILTER,
+        LIMIT,
+    ],
+    narrow: "set namespace, or add a filter such as a workload's name",
+    may_send: false,
+    is_offered: |settings| settings.has_engine("kube"),
+    plan,
+};
+
+fn plan(arguments: &Arguments, settings: &Settings) -> Result<Plan, Failure> {
+    let context = match arguments.text("context") {
+        Some(name) => Some(known_context(name, settings)?),
+        // The current context may be one that the user has not allowed.
+        None if settings.contexts.len() > 1 => {
+            let names = name_list(&settings.contexts);
+            return Err(Failure::usage(format!(
+                "`context` is required: expected one of {names}"
+            )));
+        }
+        None => settings.contexts.first().map(String::as_str),
+    };
+    let command = Command::new(["kube", "findings", "--json", "--headless"]).option("context", context);
+    let command = match arguments.text("namespace") {
+        None => command.args(["--all-namespaces"]),
+        Some(name)
+            if name
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') =>
+        {
+            command.option("namespace", Some(name))
+        }
+        Some(_) => {
+            return Err(Failure::usage(
+                "invalid `namespace`: expected lower-case letters, digits and hyphens",
+            ));
+        }
+    };
+    Ok(Plan::Run(with_options(command, arguments, &["filter"]).into()))
+}
+
+fn known_context<'a>(name: &'a str, settings: &Settings) -> Result<&'a str, Failure> {
+    let mut names = settings.contexts.clone();
+    if names.is_empty() {
+        let finders = settings.fronts.extensions::<TargetFinder>();
+        let found = finders
+            .filter(|finder| finder.kind == "kube-context")
+            .flat_map(|finder| (finder.find)(None));
+        names.extend(found.map(|target| target.name));
+    }
+    match names.as_slice() {
+        _ if names.iter().any(|known| known == name) => Ok(name),
+        [] => Err(Failure::usage(format!(
+            "unknown context `{name}`: no kubeconfig with contexts was found"
+        ))),
+        _ => Err(Failure::usage(format!(
+            "unknown context `{name}`: expected one of {}",
+            name_list(&names)
+        ))),
+    }
+}
