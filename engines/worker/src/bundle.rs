@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_worker_js::NodeCompat;
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
     LoadError, Position, Project,
@@ -30,7 +30,7 @@ const OPTIONS: &str = "--bundle --format=esm --target=es2022 --conditions=worker
     --loader:.js=jsx --loader:.mjs=jsx --loader:.cjs=jsx --loader:.txt=text --loader:.html=text --loader:.sql=text \
     --loader:.bin=binary --define:process.env.NODE_ENV=\"development\" \
     --define:globalThis.process.env.NODE_ENV=\"development\" --define:global.process.env.NODE_ENV=\"development\" \
-    --external:*/@vercel/og/resvg.wasm?module --external:*/@vercel/og/yoga.wasm?module \
+    --loader:.wasm=copy \
     --external:cloudflare:* --sourcemap=external --sources-content=false --log-level=error --color=false";
 /// Gives CommonJS packages the built-in modules. esbuild's own `require` calls a variable of this name if there is one.
 const REQUIRE_BANNER: &str = "--banner:js=import { createRequire as __qdCreateRequire } from 'node:module'; \
@@ -45,6 +45,8 @@ const ERROR: &str = r"(?m)^. \[ERROR\] (.*)(?:\n\n +(.+):([0-9]+):([0-9]+):$)?";
 pub(crate) struct Bundle {
     pub(crate) code: String,
     pub(crate) map: SourceMap,
+    /// The name under which the code imports each `.wasm` file, and that file.
+    pub(crate) wasm_files: Vec<(String, PathBuf)>,
 }
 
 /// The way to run a script.
@@ -57,6 +59,12 @@ pub(crate) enum Script {
 #[derive(Deserialize)]
 struct Metafile {
     inputs: BTreeMap<PathBuf, InputFile>,
+    outputs: BTreeMap<PathBuf, OutputFile>,
+}
+
+#[derive(Deserialize)]
+struct OutputFile {
+    inputs: BTreeMap<String, IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -70,6 +78,17 @@ struct Import {
 }
 
 impl Metafile {
+    /// Returns the name that esbuild has given to its copy of each `.wasm` file, and the original.
+    fn wasm_files(&self, root: &Path) -> Vec<(String, PathBuf)> {
+        let copies = self.outputs.iter().filter(|(path, _)| has_extension(path, &["wasm"]));
+        copies
+            .filter_map(|(path, output)| {
+                let original = output.inputs.keys().next()?.trim_end_matches("?module");
+                Some((path.file_name()?.to_str()?.to_owned(), root.join(original)))
+            })
+            .collect()
+    }
+
     /// Returns the imports, such as `util/strings`, that were taken for a Node.js module because of their first part.
     fn misdirected_imports(&self) -> BTreeSet<&str> {
         let builtins = NodeCompat::Full.bare_modules();
@@ -135,13 +154,7 @@ fn needs_esbuild(operation: &str) -> String {
 
 /// Returns the error for an import that no tool can resolve.
 fn refuse_import(specifier: &str, compat: NodeCompat) -> Option<String> {
-    let reason = if is_node_module(specifier) {
-        compat.refusal(specifier)?
-    } else if specifier.trim_end_matches("?module").ends_with(".wasm") {
-        "WebAssembly in JavaScript is unsupported".to_owned()
-    } else {
-        return None;
-    };
+    let reason = compat.refusal(specifier).filter(|_| is_node_module(specifier))?;
     Some(format!("cannot import `{specifier}`: {reason}"))
 }
 
@@ -179,9 +192,9 @@ fn scan(main: &Path, compat: NodeCompat, inputs: &mut Inputs) -> Result<Vec<(Str
             {
                 continue;
             }
-            let target = file.with_file_name(specifier);
+            let target = file.with_file_name(specifier.trim_end_matches("?module"));
             let is_missing = specifier.starts_with('.') && (target.is_dir() || !inputs.add(&target));
-            let is_native = has_extension(&target, &["js", "mjs", "json", "txt", "html", "sql", "bin"]);
+            let is_native = has_extension(&target, &["js", "mjs", "json", "txt", "html", "sql", "bin", "wasm"]);
             if specifier.starts_with('.') && is_native && !is_missing {
                 if has_extension(&target, &["js", "mjs"]) && seen.insert(target.canonicalize().ok()) {
                     pending.push(target);
@@ -286,10 +299,8 @@ fn run(
     let code = binary
         .replace_all(&read_text(&dir.join(BUNDLE_NAME))?, "$1.buffer;")
         .into_owned();
-    // Every Next.js bundle imports these, but only generating an image uses them, which throws by name.
-    let images = regex(r#"(?m)^import ([A-Za-z0-9_$]+) from "[^"]*/@vercel/og/[a-z]+\.wasm\?module";$"#)?;
-    let code = images.replace_all(&code, "var $1 = {};").into_owned();
-    Ok(Bundle { code, map })
+    let wasm_files = metafile.wasm_files(root);
+    Ok(Bundle { code, map, wasm_files })
 }
 
 /// Runs a command with a timeout, and returns whether it succeeded.
@@ -327,9 +338,6 @@ fn parse_errors(log: &str, root: &Path, compat: NodeCompat, inputs: &mut Inputs)
                     "cannot import `{specifier}`: package not found; run `npm install`"
                 ))
             }),
-            Some("No loader is configured for") => group(1)
-                .split_once(": ")
-                .and_then(|(_, file)| refuse_import(file, compat)),
             _ => None,
         };
         errors.push(LoadError::new(refusal.as_deref().unwrap_or(group(1)), position));

@@ -9,7 +9,7 @@ use qd_worker_wasi::{WasiConfig, WasiWorker};
 use crate::{
     LoadError, Position, Project, Settings,
     assets::{AssetHandler, Assets, Router},
-    bundle::{self, Bundle, Script},
+    bundle::{self, Script},
     project::has_extension,
     services::{SelfService, version_metadata},
     source_map::BUNDLE_NAME,
@@ -172,10 +172,14 @@ fn start(
     inputs: &mut Inputs,
 ) -> Result<Arc<dyn Handler>, LoadError> {
     let main = main_file(project)?;
+    let mut wasm_files = Vec::new();
     let (source, map, unresolved) = match script {
         None => return start_component(project, main, filter_console(project, console, str::to_owned)),
         Some(Script::Plain(unresolved)) => (None, None, unresolved),
-        Some(Script::Bundled(Bundle { code, map })) => (Some(code), Some(Arc::new(map)), Vec::new()),
+        Some(Script::Bundled(bundle)) => {
+            wasm_files = bundle.wasm_files;
+            (Some(bundle.code), Some(Arc::new(bundle.map)), Vec::new())
+        }
     };
     let (root, frames) = (project.root.clone(), map.clone());
     let rewrite = move |text: &str| {
@@ -192,6 +196,7 @@ fn start(
     (config.source, config.limits, config.bindings) = (source, project.limits, bindings(project));
     (config.compatibility_flags, config.compatibility_date) = project.config.compatibility();
     config.bindings.extend(services);
+    config.wasm_files.clone_from(&wasm_files);
     config.bindings.extend(project.config.objects.env());
     config.durable = project.config.objects.config(&project.state_dir);
     let loaded = qd_worker_js::load(config);
@@ -216,7 +221,13 @@ fn start(
                 Some(map) => map.lookup(line, column),
                 None => Some(Position { file, line, column }),
             });
-        LoadError::new(redact(rewrite(&error.message), &project.secrets), position)
+        let message = wasm_files
+            .iter()
+            .fold(rewrite(&error.message), |message, (name, file)| {
+                let file = file.strip_prefix(&project.root).unwrap_or(file);
+                message.replace(&format!("./{name}"), &file.to_string_lossy())
+            });
+        LoadError::new(redact(message, &project.secrets), position)
     })
 }
 

@@ -19,6 +19,7 @@ mod fetch;
 mod node;
 mod runtime;
 mod socket;
+mod wasm;
 mod web;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
@@ -33,10 +34,13 @@ use qd_worker_model::{Console, Handler, Limits};
 #[non_exhaustive]
 pub struct WorkerConfig {
     /// The main ES module. Imports are relative to it: `.json` files are parsed, `.txt`, `.html` and `.sql` files
-    /// are strings, `.bin` files are `ArrayBuffer`s. Stacks and errors name files relative to its directory.
+    /// are strings, `.bin` files are `ArrayBuffer`s and `.wasm` files are `WebAssembly.Module`s. Stacks and errors name
+    /// files relative to its directory.
     pub main: PathBuf,
     /// The text of the main module, such as a bundle (default: read from `main`).
     pub source: Option<String>,
+    /// The `.wasm` files that a bundle imports under other names, as pairs of a name beside `main` and a file.
+    pub wasm_files: Vec<(String, PathBuf)>,
     /// The properties of `env`.
     pub bindings: Vec<(String, Binding)>,
     /// The classes that [`Binding::DurableObject`] can name.
@@ -59,6 +63,7 @@ impl WorkerConfig {
         WorkerConfig {
             main: main.into(),
             source: None,
+            wasm_files: Vec::new(),
             bindings: Vec::new(),
             durable: DurableConfig::default(),
             limits: Limits::default(),

@@ -89,10 +89,7 @@ fn define_alias_rules_and_conditions_apply() {
 
 #[test]
 fn unsupported_imports_are_refused_by_name() {
-    let dir = Dir::new(&[
-        ("a.js", "\nimport fs from 'node:fs';\nexport default fs;"),
-        ("m.wasm", ""),
-    ]);
+    let dir = Dir::new(&[("a.js", "\nimport fs from 'node:fs';\nexport default fs;")]);
     let error = dir.error("a.js", None);
     assert!(
         error.starts_with("a.js:2:")
@@ -104,14 +101,13 @@ fn unsupported_imports_are_refused_by_name() {
     }
     dir.write(
         "b.ts",
-        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:sockets'\nimport './m.wasm'\nimport 'absent'",
+        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:sockets'\nimport 'absent'",
     );
     let error = dir.error("b.ts", None);
     for expected in [
         "b.ts:1:8: cannot import `node:fs`: Node.js",
         "b.ts:2:8: cannot import `path`: Node.js",
-        "b.ts:4:8: cannot import `m.wasm`: WebAssembly",
-        "b.ts:5:8: cannot import `absent`: package not found",
+        "b.ts:4:8: cannot import `absent`: package not found",
     ] {
         assert!(error.contains(expected), "{expected}: {error}");
     }
@@ -125,8 +121,7 @@ fn unsupported_imports_are_refused_by_name() {
 
 #[test]
 fn node_modules_reach_imports_and_commonjs_packages() {
-    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';\
-                   import image from './@vercel/og/yoga.wasm?module'; globalThis.image = image;";
+    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';";
     let main =
         imports.to_owned() + &responding("[join('a', '../b'), pkg, own, (await import('node:os')).type()].join()");
     let package = "class A extends require('events') {}\n\

@@ -8,20 +8,12 @@ function isEnabled(enableFlag, disableFlag, since) {
   return !settings.flags.includes(disableFlag) && (settings.date ?? since) >= since;
 }
 
-// Astro compiles a module while it loads, and never uses it. That is a rejection on workerd too, not an exception.
-function createWebAssembly() {
-  const { unsupported, unsupportedError } = require("node/errors");
-  const reject = () => Promise.reject(unsupportedError("WebAssembly"));
-  const rest = unsupported("WebAssembly", "CompileError Global Instance Memory Module RuntimeError Table validate");
-  return { ...rest, compile: reject, instantiate: reject };
-}
-
 function install(flags, date, variables, extensions, hasGlobals) {
   Object.assign(settings, { flags, date, variables, extensions });
   if (!hasGlobals) return;
   globalThis.global = globalThis;
   defineGlobals("node:buffer", ["Buffer"]);
-  defineGlobals("node/globals", ["process", "WebAssembly"]);
+  defineGlobals("node/globals", ["process"]);
   defineGlobals("node/timeouts", ["setImmediate", "clearImmediate"]);
   if (isEnabled("enable_nodejs_global_timers", "no_nodejs_global_timers", "2026-02-10")) {
     defineGlobals("node/timeouts", ["setTimeout", "setInterval", "clearTimeout", "clearInterval"]);
@@ -40,5 +32,4 @@ function getBuiltinModule(specifier) {
 return {
   getBuiltinModule, install, isEnabled, settings,
   get process() { return require("node:process").default; },
-  get WebAssembly() { return createWebAssembly(); },
 };

@@ -2,7 +2,7 @@
 const { inspect } = require("core");
 const MAX_DEPTH = 4, MAX_ITEMS = 100, LINE_WIDTH = 72;
 // These stay undefined, so that feature detection works. Errors about them get an explanation.
-const UNSUPPORTED = /^(WebAssembly|EventSource) is not defined$/;
+const UNSUPPORTED = /^(EventSource) is not defined$/;
 const NODE_GLOBAL = /^(Buffer|process|global|setImmediate) is not defined$/;
 const NODE_HINT = ": it needs `nodejs_compat` in `compatibility_flags`, and a `compatibility_date` from 2024-09-23";
 

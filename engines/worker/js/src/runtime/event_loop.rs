@@ -50,7 +50,7 @@ pub(super) fn track_rejection<'js>(ctx: Ctx<'js>, promise: Value<'js>, reason: V
 }
 
 /// Returns the thrown value that an error stands for.
-pub(super) fn thrown<'js>(ctx: &Ctx<'js>, error: Error) -> Value<'js> {
+pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, error: Error) -> Value<'js> {
     if !error.is_exception() {
         rquickjs::Exception::throw_message(ctx, &error.to_string());
     }

@@ -84,6 +84,7 @@ fn all() -> impl Iterator<Item = &'static Extension> {
         crate::durable::EXTENSIONS,
         crate::fetch::EXTENSIONS,
         crate::socket::EXTENSIONS,
+        crate::wasm::EXTENSIONS,
         crate::web::EXTENSIONS,
         crate::web::crypto::EXTENSIONS,
         crate::bindings::EXTENSIONS,

@@ -87,6 +87,8 @@ fn with_context(
     runtime.set_host_promise_rejection_tracker(None);
     event_loop::discard_jobs(&context);
     extension::clear();
+    // SAFETY: the jobs are discarded, and neither freeing the context nor collecting runs a script.
+    unsafe { crate::wasm::clear() };
     drop(context);
     runtime.run_gc();
     // QuickJS aborts the process if it is freed while an object is alive, as one can be after an interruption.
@@ -119,8 +121,10 @@ fn evaluate<'js>(ctx: Ctx<'js>, worker: &Worker, was_stuck: bool) -> Result<Even
                 .get::<_, Function<'js>>("exposeBindings")?
                 .call::<_, ()>((env.clone(),))?;
         }
+        crate::wasm::permit_compilation(config);
         let (module, promise) = main.eval()?;
         event_loop::run_jobs(&ctx);
+        crate::wasm::forbid_compilation();
         let unsettled = || Exception::throw_message(&ctx, "top-level await can never finish");
         promise.result::<()>().ok_or_else(unsettled)??;
         server

@@ -179,7 +179,7 @@ pub(crate) fn free_memory() -> usize {
 }
 
 /// Returns the bytes that neither the heap nor a reservation uses.
-pub(super) fn unreserved_memory() -> usize {
+pub(crate) fn unreserved_memory() -> usize {
     MEMORY_LIMIT.get().saturating_sub(used_memory())
 }
 

@@ -52,7 +52,8 @@ pub(crate) mod tasks;
 mod watchdog;
 
 pub(crate) use convert::{Binary, Text};
+pub(crate) use event_loop::thrown;
 pub(crate) use extension::{Extension, extension_names, require};
-pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged, within_limits};
+pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged, unreserved_memory, within_limits};
 pub(crate) use supervisor::start;
 pub(crate) use watchdog::abandoned;

@@ -16,7 +16,7 @@ use rquickjs::{
 };
 
 use super::{extension_names, limits, require};
-use crate::{LoadError, Location, NodeCompat, WorkerConfig};
+use crate::{LoadError, Location, NodeCompat, WorkerConfig, wasm::WasmModule};
 
 const MAX_MODULE_BYTES: u64 = 64 << 20;
 /// The CPU time for compiling at load. Unlike V8, QuickJS compiles every function at once, which takes seconds for the
@@ -28,6 +28,10 @@ pub(super) struct Sources {
     main: String,
     /// JavaScript by module name, which is a path relative to `directory`.
     modules: BTreeMap<String, String>,
+    /// The default exports of the modules that are `.wasm` files.
+    wasm_modules: BTreeMap<String, Arc<WasmModule>>,
+    /// The files of the modules that a bundler has renamed.
+    renamed: BTreeMap<String, PathBuf>,
     files: BTreeSet<PathBuf>,
     /// The position of the latest import that failed, and its error.
     failed_import: Option<(Location, String)>,
@@ -45,6 +49,8 @@ impl Sources {
             directory: main.parent().unwrap_or(main).to_owned(),
             modules: source.map(|source| (name.clone(), source)).into_iter().collect(),
             main: name,
+            wasm_modules: BTreeMap::new(),
+            renamed: config.wasm_files.iter().cloned().collect(),
             files: BTreeSet::new(),
             failed_import: None,
             is_running: false,
@@ -69,7 +75,12 @@ impl Sources {
         // Compiling resolves the module's imports, which locks `this` again.
         let source = this.lock().modules.get(name).cloned().unwrap_or_default();
         crate::web::prepare_regexp(ctx, &source)?;
-        Module::declare(ctx.clone(), name, source)
+        let module = Module::declare(ctx.clone(), name, source)?;
+        let wasm = this.lock().wasm_modules.get(name).cloned();
+        if let Some(wasm) = wasm {
+            module.meta()?.set("module", wasm.into_object(ctx)?)?;
+        }
+        Ok(module)
     }
 
     /// Returns whether the main module appears to use the service worker syntax. Its exports are known only later.
@@ -119,7 +130,8 @@ impl Sources {
         if self.modules.contains_key(name) {
             return Ok(());
         }
-        let path = self.directory.join(name);
+        let renamed = self.renamed.get(name).cloned();
+        let path = renamed.unwrap_or_else(|| self.directory.join(name));
         if !self.is_running {
             self.files.insert(path.clone());
         }
@@ -132,9 +144,9 @@ impl Sources {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         let source = match path.extension().and_then(|extension| extension.to_str()) {
             Some("wasm") => {
-                return Err(io::Error::other(
-                    "WebAssembly modules are unsupported in JavaScript Workers",
-                ));
+                let module = WasmModule::import(fs::read(&path)?)?;
+                self.wasm_modules.insert(name.to_owned(), module);
+                "export default import.meta.module".to_owned()
             }
             Some("ts" | "mts" | "tsx" | "jsx") => return Err(io::Error::other("TypeScript and JSX need esbuild")),
             Some("txt" | "html" | "sql") => format!("export default {}", quoted(&fs::read_to_string(&path)?)),
@@ -188,7 +200,8 @@ impl Sources {
         }
         let mut parts: Vec<&str> = importer.split('/').collect();
         parts.pop();
-        for part in specifier.split('/') {
+        // wrangler accepts `./x.wasm?module` for `./x.wasm`.
+        for part in specifier.trim_end_matches("?module").split('/') {
             match part {
                 "" | "." => {}
                 ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),

@@ -162,7 +162,7 @@ impl State {
 }
 
 /// Sends the results of the batch.
-pub(super) fn flush() {
+pub(crate) fn flush() {
     with_replies(Replies::flush);
 }
 

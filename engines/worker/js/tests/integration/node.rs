@@ -108,5 +108,8 @@ fn compiling_a_large_bundle_does_not_count_as_loading() {
 fn compiling_webassembly_rejects_without_stopping_the_load() {
     let source = "const module = WebAssembly.compile(new Uint8Array());".to_owned() + &script("await module");
     let text = with_node(&source).text("/");
-    assert_eq!(text, "Error: WebAssembly is unsupported in this runtime");
+    assert_eq!(
+        text,
+        "CompileError: invalid WebAssembly: expected the magic number `\\0asm`"
+    );
 }

@@ -143,7 +143,6 @@ fn failures_give_an_exception_and_keep_the_isolate() {
         ("const f = () => [1].map(f); f()", "RangeError"),
         ("JSON.parse('['.repeat(1e6))", "RangeError"),
         ("new EventSource()", "EventSource is unsupported"),
-        ("WebAssembly.compile()", "WebAssembly is unsupported"),
     ] {
         let mut source = "let count = 0; export default { async fetch(request) {\n".to_owned();
         source += &format!("if (++count == 1) {{ {body} }} return new Response(`${{count}}`) }} }}");
