@@ -296,3 +296,42 @@ fn opening_the_pane_runs_nothing_and_closing_it_ends_its_tasks() {
     house.act("close-pane");
     until("the task ends", || (!is_alive(&second)).then_some(()));
 }
+
+#[test]
+fn a_link_named_turbo_takes_turbos_command_line() {
+    let house = house();
+    let link = house.path().join("bin/turbo");
+    std::os::unix::fs::symlink(qd(), &link).unwrap();
+    let turbo = |line: &str| {
+        let path = format!("{}/bin:{}", house.path().display(), std::env::var("PATH").unwrap());
+        let mut command = Command::new(&link);
+        command.env_clear().env("PATH", path).env("HOME", house.path());
+        let output = command
+            .args(line.split(' '))
+            .current_dir(house.path().join("repo"))
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code().unwrap(), text)
+    };
+    for (line, status, expected) in [
+        ("run build", 0, "2 successful"),
+        ("-F lib build --force true", 0, "0 cached, 1 total"),
+        ("build --dry json", 0, r#""taskId": "web#build""#),
+        ("build --color", 0, "`--color` is unsupported and has no effect"),
+        ("--version", 0, "2.11.0+qd."),
+        ("run", 1, "name a task"),
+        ("run prune", 1, "task `prune` not found"),
+        ("--cwd . prune web --docker", 1, "`turbo prune` is unsupported"),
+        ("build --profile=out", 1, "`--profile` is unsupported"),
+    ] {
+        let (code, text) = turbo(line);
+        assert!(code == status && text.contains(expected), "{line}: {code}: {text}");
+    }
+    house.file("repo/packages/lib/build.sh", "exit 7");
+    let (code, text) = turbo("build --continue");
+    assert!(code == 7 && text.contains("1 successful, 1 failed"), "{text}");
+    house.file("repo/packages/lib/build.sh", "exec turbo run build");
+    let (code, text) = turbo("build");
+    assert!(code == 1 && text.contains("recursive build"), "{text}");
+}

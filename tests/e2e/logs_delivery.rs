@@ -49,6 +49,28 @@ fn validate_names_keys_that_have_no_effect() {
 }
 
 #[test]
+fn validate_tells_an_unsupported_option_from_a_typo() {
+    let house = House::new();
+    let config = serde_json::json!({
+        "sources": {"in": {"type": "stdin"}},
+        "sinks": {
+            "a": {"type": "vector", "inputs": ["in"], "routing": {"strategy": "failover"}},
+            "b": {"type": "console", "inputs": ["in"], "encoding": {"codec": "json", "metric_tag_values": "auto"}},
+            "c": {"type": "blackhole", "inputs": ["in"], "ratee": 1},
+        },
+    });
+    house.file("v.json", &config.to_string());
+    let errors = house.fails(&["logs", "validate", "--no-environment", "v.json"], 1);
+    for expected in [
+        "unsupported key `routing.strategy`",
+        "unsupported value `auto` of `encoding.metric_tag_values`",
+        "unknown key `ratee`",
+    ] {
+        assert!(errors.contains(expected), "{errors}");
+    }
+}
+
+#[test]
 fn a_pipeline_pane_resolves_relative_paths_in_its_directory() {
     let house = House::new();
     let config = serde_json::json!({

@@ -258,7 +258,7 @@ def check_flags(root: Path, runs: Path) -> None:
     repository.variables = {"TURBO_LOG_VERBOSITY": "debug", "TURBO_RUN_SUMMARY": "1"}
     warnings = repository.qd("build").stderr
     checks.equal("a variable works or gets a warning", (warnings, len(list(root.glob(".turbo/runs/*")))),
-                 ("qd: warning: TURBO_LOG_VERBOSITY has no effect\n", 1))
+                 ("qd: warning: TURBO_LOG_VERBOSITY is unsupported and has no effect\n", 1))
 
 
 def check_long_tasks(root: Path) -> None:

@@ -143,6 +143,9 @@ const UNSUPPORTED: &[&str] = &[
     "ToggleMouseMode",
 ];
 
+/// Unsupported zellij actions that are errors, but not typos.
+const REFUSED: &[&str] = &["Confirm", "Deny", "ResizeNew"];
+
 /// Returns all supported zellij action names, for suggestions.
 pub(crate) fn zellij_names() -> impl Iterator<Item = &'static str> {
     let special = [
@@ -189,6 +192,10 @@ fn zellij(node: &Node) -> Result<Translation, NodeError> {
     }
     if UNSUPPORTED.contains(&name) {
         return missing(name.to_owned());
+    }
+    if REFUSED.contains(&name) {
+        let message = format!("the zellij action “{name}” is unsupported");
+        return Err(NodeError::new(&node.name_span, message));
     }
     match name {
         "SwitchToMode" => Ok(switch_to_mode(&first)),

@@ -208,8 +208,11 @@ fn option(node: &tree::Node, config: &mut Config, report: &mut Report<'_>) {
             report.error(w.span, w.message, w.help);
         }
     } else if options::is_zellij_only(&node.name) {
-        let message = format!("the zellij option “{}” has no effect", node.name);
+        let message = format!("the zellij option “{}” is unsupported and has no effect", node.name);
         report.warning(node.name_span.clone(), message, None);
+    } else if options::REFUSED_ZELLIJ_OPTIONS.contains(&node.name.as_str()) {
+        let message = format!("the zellij option “{}” is unsupported", node.name);
+        report.error(node.name_span.clone(), message, Some("remove it".to_owned()));
     } else {
         let help = did_you_mean(
             &node.name,

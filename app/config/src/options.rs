@@ -502,6 +502,21 @@ const ZELLIJ_ONLY_OPTIONS: &[&str] = &[
     "load_plugins",
 ];
 
+/// The newest options of zellij. They are errors, but not typos.
+pub(crate) const REFUSED_ZELLIJ_OPTIONS: &[&str] = &[
+    "client_async_worker_tasks",
+    "dangerously_enable_paste_buffer_read",
+    "host_notification_protocol",
+    "mouse_hover_tips",
+    "mouse_scroll_resize",
+    "nested_session_handling",
+    "osc133_command_selection",
+    "pane_frame_style",
+    "stacked_pane_list",
+    "support_kitty_graphics_protocol",
+    "word_separators",
+];
+
 pub(crate) fn is_zellij_only(name: &str) -> bool {
     ZELLIJ_ONLY_OPTIONS.contains(&name)
 }

@@ -93,7 +93,9 @@ impl Cgroup {
             *rule.major_mut() = rule.major().filter(|&n| n >= 0);
             *rule.minor_mut() = rule.minor().filter(|&n| n >= 0);
         }
-        let limits = merge_limits(json!({}), &serde_json::to_value(linux.resources())?);
+        let requested = serde_json::to_value(linux.resources())?;
+        warn_of_ignored_limits(&requested);
+        let limits = merge_limits(json!({}), &requested);
         Ok(Self {
             path,
             unit,
@@ -210,6 +212,7 @@ impl Cgroup {
 
     pub(crate) fn update(&mut self, changes: &Value) -> Result<()> {
         ensure!(changes.is_object(), "invalid resources: expected a JSON object");
+        warn_of_ignored_limits(changes);
         self.limits = merge_limits(self.limits.take(), changes);
         self.apply(false)
     }
@@ -423,6 +426,32 @@ fn remove_tree(dir: &Path) -> bool {
         || (subdirectories(dir).iter().all(|child| remove_tree(child)) && fs::remove_dir(dir).is_ok())
 }
 
+/// Returns the paths of the requested limits that are not applied. Engines send zero or false for those that are unset.
+fn ignored_limits(requested: &Value, is_v2: bool) -> Vec<&'static str> {
+    let mut paths = vec!["/memory/kernel", "/memory/kernelTCP", "/memory/checkBeforeUpdate"];
+    if is_v2 {
+        paths.extend([
+            "/memory/swappiness",
+            "/memory/disableOOMKiller",
+            "/network/classID",
+            "/network/priorities/0",
+        ]);
+    }
+    paths.retain(|path| {
+        let unset = [json!(null), json!(0), json!(-1), json!(false)];
+        requested.pointer(path).is_some_and(|value| !unset.contains(value))
+    });
+    paths
+}
+
+fn warn_of_ignored_limits(requested: &Value) {
+    for path in ignored_limits(requested, is_v2()) {
+        let name = path.replace('/', ".");
+        let warning = anyhow::anyhow!("linux.resources{name} is unsupported and has no effect");
+        crate::log::write("warning", &warning);
+    }
+}
+
 /// Adds `changes` to `limits`. Zero means unset, as Docker sends it. Kernel memory limits are obsolete.
 fn merge_limits(mut limits: Value, changes: &Value) -> Value {
     for (section, values) in changes
@@ -448,6 +477,16 @@ fn merge_limits(mut limits: Value, changes: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_without_effect_are_named() {
+        let requested = json!({"memory": {"limit": 9, "kernel": 7, "kernelTCP": 0, "swappiness": 5}});
+        assert_eq!(ignored_limits(&requested, false), ["/memory/kernel"]);
+        assert_eq!(
+            ignored_limits(&requested, true),
+            ["/memory/kernel", "/memory/swappiness"]
+        );
+    }
 
     #[test]
     fn an_update_keeps_the_limits_that_it_leaves_at_zero() {

@@ -27,7 +27,7 @@ pub(crate) fn warnings(request: &BuildRequest) -> Vec<String> {
             .chain(SATISFIED.split(' '))
             .any(|known| known == suffix);
         let is_off = suffix == "DAEMON" && matches!(value, "false" | "0");
-        (!is_known && !is_off).then(|| format!("{name} has no effect"))
+        (!is_known && !is_off).then(|| format!("{name} is unsupported and has no effect"))
     };
     let variables = request.env.iter();
     let mut warnings =

@@ -94,6 +94,13 @@ impl Image {
         Some(format!("the image is for {platform}, but this machine is {host}"))
     }
 
+    /// Returns a warning if the image has a health check, which qd never runs.
+    #[must_use]
+    pub fn health_check_warning(&self) -> Option<String> {
+        let warning = "the image's HEALTHCHECK is unsupported and has no effect";
+        self.metadata.has_health_check.then(|| warning.to_owned())
+    }
+
     /// Returns the defaults for the image's process.
     #[must_use]
     pub fn config(&self) -> &RunConfig {

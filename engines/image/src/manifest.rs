@@ -210,6 +210,9 @@ pub(crate) struct ImageMetadata {
     pub(crate) platform: Option<Platform>,
     pub(crate) config: RunConfig,
     pub(crate) layers: Vec<Descriptor>,
+    /// False also for an image that an older release stored.
+    #[serde(default)]
+    pub(crate) has_health_check: bool,
 }
 
 impl ImageMetadata {
@@ -242,8 +245,16 @@ impl ImageMetadata {
             platform: file.platform.filter(|platform| !platform.os.is_empty()),
             config: file.config.unwrap_or_default(),
             layers,
+            has_health_check: has_health_check(config),
         })
     }
+}
+
+/// Returns whether an image's configuration has a `HEALTHCHECK` other than `NONE`.
+fn has_health_check(config: &[u8]) -> bool {
+    let file: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+    let kind = file["config"]["Healthcheck"]["Test"][0].as_str();
+    kind.is_some_and(|kind| kind != "NONE")
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(name: &str, data: &[u8]) -> Result<T> {

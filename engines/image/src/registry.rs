@@ -3,6 +3,7 @@
 //! oci-client's `Client` is not used: it reads responses without a limit, and drops their status and `Retry-After`.
 
 mod failure;
+mod ignored;
 mod login;
 mod mirror;
 mod proxy;

@@ -1,8 +1,20 @@
-//! Vector's component type names, so that an unsupported type is reported as such and not as a typo.
+//! Vector's component types, keys and values, so that an unsupported one is reported as such and not as a typo.
 //!
 //! The names are those of Vector 0.58's reference, with the aliases that it still accepts.
 
-use qd_logs_config::Role;
+use qd_logs_config::{ConfigError, Role};
+
+/// The keys that supported types refuse: the role, the type and the path.
+const KEYS: &[(Role, &str, &str)] = &[
+    (Role::Source, "kafka", "decompression"),
+    (Role::Source, "prometheus_remote_write", "keepalive"),
+    (Role::Sink, "prometheus_remote_write", "aws"),
+    (Role::Sink, "vector", "routing.health"),
+    (Role::Sink, "vector", "routing.strategy"),
+];
+
+/// The values that are refused, by the name of their key.
+const VALUES: &[(&str, &str)] = &[("metric_tag_values", "auto")];
 
 const SOURCES: &[&str] = &[
     "amqp",
@@ -166,4 +178,21 @@ pub(crate) fn names(role: Role) -> impl Iterator<Item = &'static str> {
 
 pub(crate) fn is_known(role: Role, kind: &str) -> bool {
     names(role).any(|n| n == kind)
+}
+
+/// Rewords the error for an unknown key or value of a component if Vector has it. The path starts at the component.
+pub(crate) fn reword(role: Role, kind: &str, error: &mut ConfigError) {
+    let path = error.path.join(".");
+    let is_refused_value = |(key, value): &&(&str, &str)| {
+        path.ends_with(*key) && error.message.starts_with(&format!("unknown value `{value}`"))
+    };
+    let setting = if let Some((_, value)) = VALUES.iter().find(is_refused_value) {
+        format!("value `{value}` of `{path}`")
+    } else if KEYS.contains(&(role, kind, path.as_str())) {
+        format!("key `{path}`")
+    } else {
+        return;
+    };
+    error.message = format!("unsupported {setting}: this Vector option is not implemented");
+    error.suggestion = None;
 }

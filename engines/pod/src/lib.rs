@@ -8,6 +8,7 @@ mod container;
 mod environment;
 mod events;
 mod guest;
+mod ignored;
 mod image;
 mod log;
 mod log_reader;

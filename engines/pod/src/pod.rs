@@ -271,6 +271,10 @@ impl PodRun {
             self.emitter.event(Severity::Warn, status::UNSUPPORTED, message).await;
             return pending().await;
         }
+        // Only a pod from a manifest file has a directory.
+        if let Some(message) = crate::ignored::warning(&snapshot.pod, self.base_dir.is_none()) {
+            self.emitter.event(Severity::Warn, "UnsupportedField", &message).await;
+        }
         let (mut projector, backoff) = (Projector::default(), self.shared.config.backoff);
         while let Err(error) = self.set_up(&mut projector).await {
             self.set_waiting_message(Some(&error));

@@ -16,7 +16,7 @@ use crate::{
     tree::{self, Entry, Node, Value},
 };
 
-/// Settings of panes and tabs. The last of them is zellij's alone; ignoring it loses nothing.
+/// Settings of panes and tabs. The last of them is zellij's alone, and only causes a warning.
 pub(super) const SETTINGS: &[&str] = &[
     "name",
     "focus",
@@ -420,6 +420,13 @@ pub(super) fn check_settings(node: &Node, known: &[&str], what: &str, report: &m
             let help = did_you_mean(key, known.iter().copied());
             report.error(entry.span.clone(), format!("unknown {what} setting “{key}”"), help);
         }
+    }
+    if let Some(entry) = setting(node, "contents_file").filter(|_| known.contains(&"contents_file")) {
+        report.warning(
+            entry.span.clone(),
+            "“contents_file” is unsupported and has no effect",
+            None,
+        );
     }
     if let Some(extra) = node.args().next() {
         report.error(

@@ -14,7 +14,13 @@ use qd_build_graph::Location;
 use rustix::process::{Pid, Resource, Rlimit, Signal};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{Error, Plan, Request, TargetSummary, config::Config, evaluate::evaluate, files::Project, lower};
+use crate::{
+    Error, Plan, Request, TargetSummary,
+    config::{Config, NO_EFFECT},
+    evaluate::evaluate,
+    files::Project,
+    lower,
+};
 
 const CHILD_ARGUMENT: &str = "--internal-evaluate-buck";
 /// The defaults of `qd.evaluation_timeout` in seconds and `qd.evaluation_memory` in MiB.
@@ -92,10 +98,9 @@ pub(crate) fn decode<T: DeserializeOwned>(value: serde_json::Value) -> Result<T,
 /// Evaluates the requested targets. Blocks until the child has ended; setting `cancel` kills it.
 pub fn plan(request: &Request, cancel: &AtomicBool) -> Result<Plan, Error> {
     let (result, messages) = run_child(request, false, cancel)?;
-    Ok(Plan {
-        messages,
-        ..lower::into_plan(decode(result)?, request)
-    })
+    let mut plan = lower::into_plan(decode(result)?, request);
+    plan.messages.extend(messages);
+    Ok(plan)
 }
 
 /// Lists the targets that match the request's patterns without analysing them. Blocks as [`plan`] does.
@@ -153,6 +158,8 @@ fn run_child(
             {
                 match serde_json::from_str(&line) {
                     Ok(Message::Position(subject, location)) => position = Some((subject, location)),
+                    // The prelude warns for every target that has such a setting.
+                    Ok(Message::Print(text)) if text.ends_with(NO_EFFECT) && messages.contains(&text) => {}
                     Ok(Message::Print(text)) if messages.len() < MAX_MESSAGES => messages.push(shorten(&text)),
                     Ok(Message::Print(_)) => messages[MAX_MESSAGES - 1] = "further messages were dropped".into(),
                     Ok(Message::Finished(finished)) => return result = Some(finished),

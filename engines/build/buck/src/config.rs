@@ -1,6 +1,7 @@
 //! Root discovery, `.buckconfig` files and cells.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     fs,
     io::ErrorKind,
@@ -16,6 +17,48 @@ use crate::{
 
 /// The deepest chain of `<file:…>` includes or `$(config …)` references.
 const MAX_DEPTH: usize = 16;
+
+/// The end of a warning for a setting that qd does not apply.
+pub(crate) const NO_EFFECT: &str = "is unsupported and has no effect";
+
+/// The sections that buck2 or its prelude reads, with the keys that qd applies. Other sections are the project's own.
+const BUCK2_SECTIONS: &[(&str, &[&str])] = &[
+    ("alias", &[]),
+    ("build", &["execution_platforms"]),
+    ("build_report", &[]),
+    ("buildfile", &["name", "name_v2"]),
+    ("client", &[]),
+    ("cxx", &[]),
+    ("http", &[]),
+    ("log", &[]),
+    ("parser", &["target_platform_detector_spec"]),
+    ("project", &["ignore"]),
+    ("python", &[]),
+    ("rust", &[]),
+    ("test", &[]),
+    ("ui", &[]),
+    (
+        "buck2_re_client",
+        &[
+            "action_cache_address",
+            "address",
+            "capabilities",
+            "cas_address",
+            "engine_address",
+            "http_headers",
+            "instance_name",
+            "tls",
+            "tls_ca_certs",
+            "tls_client_cert",
+        ],
+    ),
+];
+
+/// Returns whether buck2 would apply a key that qd does not. All sections named `buck2…` are its own.
+fn is_ignored(section: &str, key: &str) -> bool {
+    let known = BUCK2_SECTIONS.iter().find(|(name, _)| *name == section);
+    known.map_or_else(|| section.starts_with("buck2"), |(_, applied)| !applied.contains(&key))
+}
 
 /// Values by section and key.
 pub(crate) type Sections = BTreeMap<String, BTreeMap<String, String>>;
@@ -70,6 +113,8 @@ pub(crate) struct Config {
     pub(crate) root_cell: String,
     /// Every file that was looked for.
     pub(crate) files: BTreeSet<String>,
+    /// Each `section.key` that a build file has read, which is therefore not without effect.
+    pub(crate) read_keys: RefCell<BTreeSet<String>>,
 }
 
 impl Config {
@@ -78,6 +123,7 @@ impl Config {
             cells: BTreeMap::new(),
             root_cell: "root".into(),
             files: BTreeSet::new(),
+            read_keys: RefCell::default(),
         };
         let mut directories = BTreeMap::new();
         for (name, path) in config.read_cell(root, "", "", overrides)?.declared_cells() {
@@ -107,6 +153,20 @@ impl Config {
 
     pub(crate) fn root(&self) -> &Cell {
         &self.cells[&self.root_cell]
+    }
+
+    /// Returns a warning for each setting of buck2 that neither qd nor a build file has used.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut names = BTreeSet::new();
+        for (section, values) in self.cells.values().flat_map(|cell| &cell.sections) {
+            let ignored = values.keys().filter(|key| is_ignored(section, key));
+            names.extend(ignored.map(|key| format!("{section}.{key}")));
+        }
+        let read_keys = self.read_keys.borrow();
+        let unread = names.difference(&read_keys);
+        unread
+            .map(|name| format!("`{name}` in .buckconfig {NO_EFFECT}"))
+            .collect()
     }
 
     /// Returns the name of the cell that files in the cell `from` mean by `alias`. It may not exist.

@@ -383,6 +383,7 @@ fn natives(builder: &mut GlobalsBuilder) {
     /// Returns a value of a cell's configuration, or `None`. An empty name means the root cell.
     fn config<'v>(cell: &str, section: &str, key: &str, eval: &mut Evaluator<'v, '_, '_>) -> anyhow::Result<Value<'v>> {
         let config = &Session::from_evaluator(eval)?.project.config;
+        config.read_keys.borrow_mut().insert(format!("{section}.{key}"));
         let value = config.cells.get(cell).unwrap_or(config.root()).get(section, key);
         Ok(value.map_or(Value::new_none(), |value| eval.heap().alloc(value)))
     }

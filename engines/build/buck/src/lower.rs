@@ -89,6 +89,7 @@ pub(crate) struct Analysis {
     remote_client: BTreeMap<String, String>,
     watched_files: BTreeSet<String>,
     watched_directories: BTreeSet<String>,
+    warnings: Vec<String>,
 }
 
 pub(crate) fn inherited_env(request: &Request) -> BTreeMap<OsString, OsString> {
@@ -175,6 +176,7 @@ pub(crate) fn complete(project: &Project, job: &Job, mut analysis: Analysis) -> 
         .get("buck2_re_client")
         .cloned()
         .unwrap_or_default();
+    analysis.warnings = project.config.warnings();
     analysis.watched_files = project.watched_files.take();
     analysis.watched_directories = project.watched_directories.take();
     Ok(analysis)
@@ -250,6 +252,6 @@ pub(crate) fn into_plan(analysis: Analysis, request: &Request) -> Plan {
         execution_platform: analysis.execution_platform,
         watched_files: analysis.watched_files,
         watched_directories: analysis.watched_directories,
-        messages: Vec::new(),
+        messages: analysis.warnings,
     }
 }

@@ -15,15 +15,19 @@ pub(crate) const DEFAULT_INPUTS: &str = "$TURBO_DEFAULT$";
 pub(crate) const ROOT_PREFIX: &str = "$TURBO_ROOT$/";
 const INHERITED: &str = "$TURBO_EXTENDS$";
 
-/// Keys that concern only turbo's display or its other commands.
-const UNRELATED_KEYS: &str = "$schema // agentGuidance boundaries daemon dangerouslyDisablePackageManagerCheck \
-    experimentalUI noUpdateNotifier setup ui";
+/// Comments, and keys that turn off something that qd never does.
+const SATISFIED_KEYS: &str = "$schema // dangerouslyDisablePackageManagerCheck noUpdateNotifier";
+/// Keys that concern only turbo's display or its other commands. They cause a warning in any file, unless false.
+const UNRELATED_KEYS: &str = "agentGuidance boundaries daemon experimentalUI setup ui";
 /// Keys without effect here that do not change a task's result.
 const IGNORED_KEYS: &str = "cacheDir cacheMaxAge cacheMaxSize experimentalObservability experimentalSpaces";
-/// The future flags that are implemented, always on, unrelated, or checked where they would apply.
-const KNOWN_FLAGS: &str = "affectedUsingTaskInputs errorsOnlyShowHash experimentalObservability experimentalSetup \
-    filterUsingTasks githubActionsRemoteBaseRefFallback globalConfiguration hashFilePermissions longerSignatureKey \
-    pruneIncludesGlobalFiles strictTaskEntrypointSelection turboExtendsKeyword nonRootExtends watchUsingTaskInputs";
+/// The future flags without effect here that do not change a task's result.
+const IGNORED_FLAGS: &str = "errorsOnlyShowHash experimentalObservability experimentalSetup pruneIncludesGlobalFiles";
+const NO_EFFECT: &str = "is unsupported and has no effect";
+/// The future flags that are implemented, always on, or checked where they would apply.
+const KNOWN_FLAGS: &str = "affectedUsingTaskInputs filterUsingTasks githubActionsRemoteBaseRefFallback \
+    globalConfiguration hashFilePermissions longerSignatureKey strictTaskEntrypointSelection turboExtendsKeyword \
+    nonRootExtends watchUsingTaskInputs";
 
 type List = Option<Vec<String>>;
 
@@ -89,8 +93,7 @@ pub(crate) struct InputGroup {
     pub(crate) mode: InputMode,
     pub(crate) globs: Vec<String>,
     with_defaults: bool,
-    #[serde(rename = "from")]
-    _from: Vec<String>,
+    from: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
@@ -218,7 +221,11 @@ impl Config {
             let is_in = |names: &str| names.split(' ').any(|name| name == key.name);
             let note = |text: &str| source.error(key.span, format!("`{name}` {text}"));
             match name.as_str() {
-                _ if node.value == NodeValue::Null || is_in(UNRELATED_KEYS) => {}
+                _ if node.value == NodeValue::Null || is_in(SATISFIED_KEYS) => {}
+                _ if is_in(UNRELATED_KEYS) => {
+                    let is_off = node.value == NodeValue::Bool(false);
+                    self.warnings.extend((!is_off).then(|| note(NO_EFFECT).to_string()));
+                }
                 "extends" => self.extends = source.decode(node)?,
                 "tags" => self.tags = source.decode(node)?,
                 "tasks" | "pipeline" => {
@@ -227,11 +234,15 @@ impl Config {
                             return Err(source.error(key.span, "`package#task` is only valid in the root turbo.json"));
                         }
                         let task = Definition::parse(source, task.clone(), self.is_legacy)?;
+                        if task.deferred_inputs.iter().any(|group| !group.from.is_empty()) {
+                            let text = format!("`from` {NO_EFFECT}: the outputs of all direct dependencies are hashed");
+                            self.warnings.push(source.error(key.span, text).to_string());
+                        }
                         self.tasks.insert(key.name.clone(), task);
                     }
                 }
                 _ if !is_root && !self.is_legacy => return Err(note("is invalid in a package's turbo.json")),
-                _ if !is_root || is_in(IGNORED_KEYS) => self.warnings.push(note("has no effect").to_string()),
+                _ if !is_root || is_in(IGNORED_KEYS) => self.warnings.push(note(NO_EFFECT).to_string()),
                 "global" => self.apply(source, node, "global.", true)?,
                 "global.inputs" => self.global_inputs = globs(source, Some(node))?,
                 "globalDependencies" | "globalDotEnv" => {
@@ -260,13 +271,16 @@ impl Config {
                     for (flag, value) in entries(source, node)? {
                         if !source.decode::<bool>(value)? {
                             continue;
+                        } else if IGNORED_FLAGS.split(' ').any(|ignored| ignored == flag.name) {
+                            let text = format!("the future flag `{}` {NO_EFFECT}", flag.name);
+                            self.warnings.push(source.error(flag.span, text).to_string());
                         } else if !KNOWN_FLAGS.split(' ').any(|known| known == flag.name) {
                             return Err(source.error(flag.span, format!("unsupported future flag `{}`", flag.name)));
                         }
                         self.flags.insert(flag.name.clone(), source.locate(flag.span));
                     }
                 }
-                _ if self.is_legacy => self.warnings.push(note("has no effect").to_string()),
+                _ if self.is_legacy => self.warnings.push(note("is unknown and has no effect").to_string()),
                 _ => return Err(source.error(key.span, format!("unknown key `{name}`"))),
             }
         }

@@ -8,6 +8,8 @@ use crate::{Environment, Error, RemoteCacheSettings, Repository, env::variable, 
 
 /// The shortest signature key, in bytes, under the future flag `longerSignatureKey`.
 const MIN_KEY_BYTES: usize = 32;
+/// The keys of `.turbo/config.json` that are read. turbo also writes them in lower case.
+const LOCAL_KEYS: [&str; 5] = ["apiUrl", "signature", "teamId", "teamSlug", "token"];
 
 /// The `remoteCache` block of turbo.json.
 #[derive(Default, Deserialize)]
@@ -15,8 +17,7 @@ const MIN_KEY_BYTES: usize = 32;
 pub(crate) struct RemoteCacheConfig {
     api_url: Option<String>,
     enabled: Option<bool>,
-    #[serde(rename = "loginUrl")]
-    _login_url: Option<String>,
+    login_url: Option<String>,
     preflight: Option<bool>,
     signature: Option<bool>,
     team_id: Option<String>,
@@ -65,6 +66,17 @@ impl Repository {
             timeout: seconds("TURBO_REMOTE_CACHE_TIMEOUT", config.timeout)?,
             warnings: Vec::new(),
         };
+        for (key, _) in local
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| !value.is_null())
+        {
+            if !LOCAL_KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) {
+                let warning = format!(".turbo/config.json: `{key}` is unsupported and has no effect");
+                settings.warnings.push(warning);
+            }
+        }
         let is_chosen = variable(env, "TURBO_API").is_some();
         let min_key_bytes = if self.config.flags.contains_key("longerSignatureKey") {
             MIN_KEY_BYTES
@@ -91,10 +103,13 @@ impl Repository {
                     ));
                 }
                 if config.preflight == Some(true) {
-                    warn("`preflight` has no effect".into());
+                    warn("`preflight` is unsupported and has no effect".into());
+                }
+                if config.login_url.is_some() {
+                    warn("`loginUrl` is unsupported and has no effect".into());
                 }
                 if config.upload_timeout.is_some() {
-                    warn("`uploadTimeout` has no effect; `timeout` also applies to uploads".into());
+                    warn("`uploadTimeout` is unsupported and has no effect; `timeout` also applies to uploads".into());
                 }
                 settings.url = Some(url);
             }

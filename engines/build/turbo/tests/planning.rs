@@ -367,7 +367,7 @@ fn remote_cache_needs_a_server_and_reports_where_a_token_goes() {
             r#"{"remoteCache": {"uploadTimeout": 60}}"#,
             "TURBO_API=https://own.example",
             Some("https://own.example"),
-            "`uploadTimeout` has no effect",
+            "`uploadTimeout` is unsupported and has no effect",
         ),
     ] {
         let root = checkout(&[("turbo.json", config)]);
@@ -382,4 +382,30 @@ fn remote_cache_needs_a_server_and_reports_where_a_token_goes() {
             "{warnings}"
         );
     }
+}
+
+#[test]
+fn settings_without_effect_are_named_as_unsupported() {
+    let config = r#"{"ui": "tui", "daemon": false, "noUpdateNotifier": true,
+        "futureFlags": {"errorsOnlyShowHash": true},
+        "tasks": {"build": {"inputs": [{"mode": "dependencyOutputs", "from": ["^build"]}]}}}"#;
+    let root = checkout(&[
+        ("turbo.json", config),
+        (".turbo/config.json", r#"{"teamid": "a", "timeout": 1}"#),
+    ]);
+    let repository = Repository::open(root.path()).unwrap();
+    let mut request = Request::default();
+    request.tasks.push("build".to_owned());
+    assert_eq!(
+        repository.plan(&request).unwrap().warnings,
+        [
+            "turbo.json:1: `ui` is unsupported and has no effect",
+            "turbo.json:2: the future flag `errorsOnlyShowHash` is unsupported and has no effect",
+            "turbo.json:3: `from` is unsupported and has no effect: the outputs of all direct dependencies are hashed",
+        ]
+    );
+    assert_eq!(
+        repository.remote_cache(&env("")).unwrap().warnings,
+        [".turbo/config.json: `timeout` is unsupported and has no effect"]
+    );
 }

@@ -109,6 +109,9 @@ impl Store {
             *key = target.insert(self.inspect(key)?).id.clone();
         }
         apply_defaults(&mut config, image.config(), &id)?;
+        if let Some(warning) = image.health_check_warning() {
+            notify(&warning);
+        }
         let users = Users::choose(target.as_ref())?;
         let rootfs = users.unpack(self, image, notify)?;
         let user = rootfs.resolve_user(&config.user)?;

@@ -22,6 +22,23 @@ const SETTINGS: [(&str, &str, &str); 7] = [
     ("ssh_connection", "ssh_extra_args", "ansible_ssh_extra_args"),
 ];
 
+/// The sections and keys that change how Ansible logs in or gains privileges, and that qd does not apply.
+const IGNORED_SETTINGS: [(&str, &str); 8] = [
+    ("defaults", "ask_pass"),
+    ("defaults", "connection_password_file"),
+    ("defaults", "timeout"),
+    ("privilege_escalation", "become"),
+    ("privilege_escalation", "become_method"),
+    ("privilege_escalation", "become_user"),
+    ("ssh_connection", "retries"),
+    ("ssh_connection", "ssh_executable"),
+];
+
+/// Returns whether Ansible reads a value as false.
+pub(super) fn is_false(text: &str) -> bool {
+    ["false", "no", "off", "n", "f", "0"].contains(&text.trim().to_lowercase().as_str())
+}
+
 /// A value, with its origin for messages.
 #[derive(Clone)]
 pub(super) struct Setting {
@@ -93,6 +110,17 @@ impl AnsibleContext {
     pub(super) fn read_defaults(&self, warnings: &mut BTreeSet<String>) -> Result<Defaults> {
         let file = self.find_file(warnings);
         let entries = file.as_deref().map(read_entries).transpose()?.unwrap_or_default();
+        for ((section, key), text) in &entries {
+            // Host keys are always checked, so here only false is without effect.
+            let is_ignored = if key == "host_key_checking" {
+                is_false(text)
+            } else {
+                IGNORED_SETTINGS.contains(&(section.as_str(), key.as_str())) && !is_false(text)
+            };
+            if let Some(file) = file.as_ref().filter(|_| is_ignored) {
+                warnings.insert(format!("{key} of {} is unsupported and has no effect", file.display()));
+            }
+        }
         let setting = |(section, key, variable): (&str, &str, &'static str)| {
             let name = variable_name(key);
             let (text, origin, base) = if let Some(text) = self.variables.get(&name) {

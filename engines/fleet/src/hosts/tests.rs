@@ -143,7 +143,7 @@ fn both_formats_give_the_same_groups_and_destinations() {
         let (targets, warnings) = resolve(&files, "").unwrap();
         assert_eq!(
             warnings,
-            ["StrictHostKeyChecking in the inventory's ansible_ssh_common_args is ignored"]
+            ["StrictHostKeyChecking in the inventory's ansible_ssh_common_args is unsupported and has no effect"]
         );
         let groups = Vec::from_iter(targets.iter().map(|target| target.group.as_str()));
         assert_eq!(groups, ["all", "web", "web", "web", "web", "prod"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use qd_ssh::Destination;
 
 use super::{
-    config::{Defaults, Setting},
+    config::{Defaults, Setting, is_false},
     ini::words,
     inventory::Variables,
 };
@@ -23,6 +23,21 @@ const ALLOWED_OPTIONS: [&str; 11] = [
     "proxycommand",
     "proxyjump",
     "user",
+];
+
+/// The variables that change how Ansible logs in or gains privileges, and that qd does not apply.
+const IGNORED_VARIABLES: [&str; 11] = [
+    "ansible_become",
+    "ansible_become_method",
+    "ansible_become_pass",
+    "ansible_become_password",
+    "ansible_become_user",
+    "ansible_password",
+    "ansible_ssh_executable",
+    "ansible_ssh_pass",
+    "ansible_ssh_password",
+    "ansible_ssh_retries",
+    "ansible_ssh_timeout",
 ];
 
 /// Returns the last of these variables that is set, or else the default for the first, as Ansible does.
@@ -52,6 +67,11 @@ pub(super) fn destination(
     defaults: &Defaults,
     warnings: &mut BTreeSet<String>,
 ) -> Result<Destination, String> {
+    for name in IGNORED_VARIABLES {
+        if variables.get(name).is_some_and(|text| !is_false(text)) {
+            warnings.insert(format!("the inventory's {name} is unsupported and has no effect"));
+        }
+    }
     let find = |names: &[&str]| setting(host, variables, defaults, names);
     let get = |names: &[&str]| find(names).map(|found| found.map(|setting| setting.text));
     let is_ssh = |kind: &str| kind.ends_with("ssh") || kind.ends_with("paramiko") || kind == "smart";
@@ -119,7 +139,7 @@ pub(super) fn destination(
             if ALLOWED_OPTIONS.contains(&&*key.to_lowercase()) && !option.contains('\n') {
                 destination.options.push(option);
             } else if !key.starts_with("Control") {
-                warnings.insert(format!("{key} in {origin} is ignored"));
+                warnings.insert(format!("{key} in {origin} is unsupported and has no effect"));
             }
         }
     }

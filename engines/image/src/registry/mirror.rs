@@ -9,7 +9,10 @@ use std::{
 use reqwest::Url;
 use toml::de::{DeTable, DeValue};
 
-use super::login::{config_home, variable};
+use super::{
+    ignored,
+    login::{config_home, variable},
+};
 use crate::{
     Error, Result,
     reference::{DOCKER_HUB, Reference, RemoteReference, canonical_host},
@@ -124,6 +127,7 @@ impl Route {
                 read(&path, &mut |text| parse_daemon_config(text).map(|new| mirrors = new));
             }
         }
+        notices.extend(ignored_settings(remote));
         let mut route = Self::from_rules(remote, &rules, notices);
         if !chosen.is_empty() {
             route.mirrors.clear();
@@ -221,6 +225,26 @@ impl Rule {
         let rest = name.strip_prefix(&self.prefix)?;
         (rest.is_empty() || rest.starts_with(separators)).then_some(rest)
     }
+}
+
+/// Returns a notice for each setting that Podman or Docker would apply to this image, and qd does not.
+fn ignored_settings(remote: &RemoteReference) -> Vec<String> {
+    let mut notices = Vec::new();
+    let mut check = |path: PathBuf, find: fn(&str, &RemoteReference) -> Vec<String>| {
+        for name in find(&fs::read_to_string(&path).unwrap_or_default(), remote) {
+            notices.push(format!(
+                "`{name}` in {} is unsupported and has no effect",
+                path.display()
+            ));
+        }
+    };
+    for path in registries_files() {
+        check(path, ignored::in_registries_conf);
+    }
+    for dir in [config_home(), "/etc".into()] {
+        check(dir.join("docker/daemon.json"), ignored::in_daemon_config);
+    }
+    notices
 }
 
 /// Returns `registries.conf` and its drop-in files, in the order in which they override each other.

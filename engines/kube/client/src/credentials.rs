@@ -55,7 +55,12 @@ pub(crate) async fn resolve(user: &mut Value, plugin: Option<&ExecConfig>) -> Re
 /// Runs the plugin without a terminal.
 async fn run_plugin(plugin: &ExecConfig, user: &mut Value) -> Result<Option<Timestamp>, Error> {
     let program = plugin.command.as_deref().unwrap_or_default();
-    let failure = |cause: String| Error::Credentials(format!("plugin `{program}` {}", cause.trim_end()));
+    let note = if plugin.interactive_mode.is_some() {
+        " (`interactiveMode: Always` is unsupported: plugins get no terminal)"
+    } else {
+        ""
+    };
+    let failure = |cause: String| Error::Credentials(format!("plugin `{program}` {}{note}", cause.trim_end()));
     let mut request =
         json!({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": {"interactive": false}});
     if let Some(cluster) = &plugin.cluster {

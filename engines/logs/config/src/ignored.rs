@@ -6,6 +6,7 @@ use crate::{ConfigError, Key, Node, NodeValue, Role, nearest};
 const UNIMPLEMENTED: &[(Role, &str, &str)] = &[
     (Role::Source, "http", "keepalive"),
     (Role::Source, "http_server", "keepalive"),
+    (Role::Source, "kubernetes_logs", "timezone"),
     (Role::Source, "opentelemetry", "grpc.keepalive"),
     (Role::Source, "opentelemetry", "http.keepalive"),
     (Role::Source, "socket", "shutdown_timeout_secs"),
@@ -14,6 +15,7 @@ const UNIMPLEMENTED: &[(Role, &str, &str)] = &[
     (Role::Source, "syslog", "tls.client_metadata_key"),
     (Role::Source, "vector", "keepalive"),
     (Role::Transform, "*", "measure_cpu_usage"),
+    (Role::Sink, "*", "encoding.csv.capacity"),
     (Role::Sink, "aws_s3", "auth.imds"),
     (Role::Sink, "aws_s3", "auth.load_timeout_secs"),
     (Role::Sink, "aws_s3", "request.headers"),
@@ -98,6 +100,11 @@ pub(crate) fn warn(role: Role, kind: &str, node: &Node, warnings: &mut Vec<Confi
         .filter(|(_, kinds)| role == Role::Sink && !kinds.contains(&kind));
     for path in never.map(|entry| entry.2).chain(elsewhere.map(|entry| entry.0)) {
         warn_given(path, path.split('.').try_fold(node, Node::get), warnings);
+    }
+    warn_given("graph", node.get("graph"), warnings);
+    // A datagram has its own limit.
+    if kind == "syslog" && node.get("mode").and_then(Node::as_str) == Some("udp") {
+        warn_given("max_length", node.get("max_length"), warnings);
     }
     if role != Role::Sink {
         return;

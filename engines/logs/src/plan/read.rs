@@ -90,6 +90,7 @@ pub(super) fn parse<T: ?Sized>(
     match (entry.parse)(&spec.node) {
         Ok(parsed) => Some(Arc::from(parsed)),
         Err(mut e) => {
+            unsupported::reword(spec.role, &spec.kind, &mut e);
             // The unknown key may be a typo for one that all sinks have.
             let slip = e
                 .path

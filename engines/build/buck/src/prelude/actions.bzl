@@ -141,6 +141,7 @@ def _new_actions(name, target, steps):
         for option, value in options.items():
             if value and option not in _TUNING_OPTIONS:
                 fail("unsupported option `{}` of actions.run".format(option))
+        _warn_ignored("actions.run", options)
         files = _new_files()
         command = _command(arguments, env, files)
         add(category, identifier, files.outputs.keys(), inputs = files.inputs.keys(), is_local = bool(local_only or _is_download), is_staged = _is_staged or _is_download, is_download = _is_download, headers = _headers, **command)
@@ -179,7 +180,8 @@ def _new_actions(name, target, steps):
         run(["sh", "-c", script, tree.as_output(), pairs, "--"], "copy", tree._path.removeprefix(directory + "/"), _is_staged = True)
         return tree
 
-    def download_file(path, url, sha1 = None, sha256 = None, is_executable = False, **_options):
+    def download_file(path, url, sha1 = None, sha256 = None, is_executable = False, **options):
+        _warn_ignored("actions.download_file", options)
         file = output(path)
         if sha1 or sha256:
             run(_download_command(file, url, sha1, sha256, is_executable), "download", file.short_path, _is_download = True)

@@ -105,6 +105,8 @@ def _check_attributes(target):
     for name in target.values:
         if name not in known or known[name].kind == "default_only":
             fail("unknown or unsupported attribute `{}` of {}".format(name, target.rule))
+        if known[name].options.get("doc") == _IGNORED.options["doc"]:
+            _warn_ignored(target.rule, {name: target.values[name]})
 
 def _attribute_values(state, target):
     """Resolves a target's attributes. The entries of `platform_x` whose expression matches are added to `x`."""

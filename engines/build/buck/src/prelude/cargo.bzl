@@ -26,6 +26,7 @@ def _platform_value(by_platform, name, default, platform):
     return by_platform.get(platform, {}).get(name, default)
 
 def _third_party_crate(rule, platform = {}, dlopen_enable = None, linkable_alias = None, **values):
+    _warn_ignored("a crate", dict(dlopen_enable = dlopen_enable, linkable_alias = linkable_alias))
     values = _apply_platform_attrs(platform, values)
     rule(**(values | {"rustc_flags": ["--cap-lints=allow"] + values.get("rustc_flags", [])}))
 
@@ -92,6 +93,7 @@ _cargo_buildscript = _prelude_rule(
 )
 
 def _buildscript_run(buildscript_rule, package_name, version, platform = {}, local_manifest_dir = None, manifest_dir = None, buildscript_compatible_with = None, **values):
+    _warn_ignored("buildscript_run", dict(buildscript_compatible_with = buildscript_compatible_with))
     crate, files = "{}-{}".format(package_name, version), {}
     if not manifest_dir and not local_manifest_dir and rule_exists(crate + ".crate"):
         manifest_dir = ":{}.crate".format(crate)

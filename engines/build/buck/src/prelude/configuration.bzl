@@ -44,7 +44,7 @@ def _execution_platform(ctx):
     info = ExecutionPlatformInfo(label = ctx.label, configuration = configuration, executor_config = CommandExecutorConfig(True, False))
     return [info, PlatformInfo(label = str(ctx.label), configuration = configuration), ExecutionPlatformRegistrationInfo(platforms = [info])]
 
-_EXECUTION_PLATFORM = _prelude_rule(_execution_platform, cpu_configuration = attrs.dep(), os_configuration = attrs.dep(), use_windows_path_separators = _FALSE)
+_EXECUTION_PLATFORM = _prelude_rule(_execution_platform, cpu_configuration = attrs.dep(), os_configuration = attrs.dep(), use_windows_path_separators = _IGNORED)
 
 def set_cfg_constructor(stage0, **_options):
     if getattr(stage0, "_name", None) != "cfg_constructor_pre_constraint_analysis":

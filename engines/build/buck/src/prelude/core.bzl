@@ -30,6 +30,12 @@ def _unsupported(name, reason = None):
 
 _UNSUPPORTED_MARK = "⟦unsupported "
 
+def _warn_ignored(owner, settings):
+    """Names the settings that are on although qd does not apply them. child.rs drops repetitions by the last words."""
+    for name, value in settings.items():
+        if value:
+            print("`{}` of {} is unsupported and has no effect".format(name, owner))
+
 def _check_supported(value):
     if type(value) == "unsupported":
         fail(value._reason)
@@ -133,7 +139,8 @@ ExecutionPlatformInfo = provider(["label", "configuration", "executor_config"])
 ExecutionPlatformRegistrationInfo = provider(["platforms", "fallback", "exec_marker_constraint"])
 TemplatePlaceholderInfo = provider(["unkeyed_variables", "keyed_variables"])
 
-def CommandExecutorConfig(local_enabled, remote_enabled, remote_execution_properties = None, remote_cache_enabled = None, allow_cache_uploads = False, **_tuning):
+def CommandExecutorConfig(local_enabled, remote_enabled, remote_execution_properties = None, remote_cache_enabled = None, allow_cache_uploads = False, **tuning):
+    _warn_ignored("CommandExecutorConfig", tuning)
     cache = dict(remote_cache_enabled = bool(remote_cache_enabled), allow_cache_uploads = allow_cache_uploads)
     return dict(local_enabled = local_enabled, remote_enabled = remote_enabled, properties = remote_execution_properties or {}, **cache)
 
@@ -173,6 +180,8 @@ attrs = struct(
        {kind: _unsupported("attrs." + kind) for kind in "configured_dep plugin_dep query regex split_transition_dep transition_dep versioned".split(" ")})
 )
 
+# An attribute that is accepted with a warning. It is recognised by its `doc`.
+_IGNORED = attrs.any(default = None, doc = "ignored by qd")
 _STRINGS = attrs.list(attrs.string(), default = [])
 _OPTIONAL_STRING = attrs.option(attrs.string(), default = None)
 _ARGS = attrs.list(attrs.arg(), default = [])

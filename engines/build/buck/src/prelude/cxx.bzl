@@ -237,7 +237,7 @@ cxx_test = _prelude_rule(
     executable_name = _OPTIONAL_STRING,
     args = _ARGS,
     env = _ENV,
-    framework = _OPTIONAL_STRING,
+    framework = _IGNORED,
     **_CXX_ATTRS
 )
 cxx_library = _prelude_rule(_cxx_library, reexport_all_header_dependencies = _FALSE, **(_CXX_ATTRS | _EXPORT_ATTRS))

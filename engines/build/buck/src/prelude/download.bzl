@@ -18,7 +18,7 @@ def _download(ctx, name, is_executable = False):
         fail("invalid `urls`: expected one URL")
     return ctx.actions.download_file(name, a.urls[0], sha1 = a.sha1, sha256 = a.sha256, is_executable = is_executable)
 
-_DOWNLOAD_ATTRS = dict(urls = _STRINGS, sha1 = _OPTIONAL_STRING, sha256 = _OPTIONAL_STRING, size_bytes = attrs.option(attrs.int()), out = _OPTIONAL_STRING)
+_DOWNLOAD_ATTRS = dict(urls = _STRINGS, sha1 = _OPTIONAL_STRING, sha256 = _OPTIONAL_STRING, size_bytes = _IGNORED, out = _OPTIONAL_STRING)
 
 def _http_file(ctx):
     file = _download(ctx, ctx.attrs.out or ctx.label.name, ctx.attrs.executable)

@@ -15,7 +15,7 @@ def _system_rust_toolchain(ctx):
 
 def _unused_attrs(names):
     """Returns attributes that concern only rustdoc, clippy or warnings."""
-    return {name: attrs.any(default = None) for name in names.split(" ")}
+    return {name: _IGNORED for name in names.split(" ")}
 
 system_rust_toolchain = _prelude_rule(
     _system_rust_toolchain,

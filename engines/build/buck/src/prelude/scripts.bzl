@@ -25,7 +25,7 @@ def _sh_binary(ctx):
     env = dict(BUCK_PROJECT_ROOT = tree, BUCK_DEFAULT_RUNTIME_RESOURCES = tree, BUCK_SH_BINARY_VERSION_UNSTABLE = "2")
     return _launcher(ctx, ctx.label.name, tree.project(main), env)
 
-sh_binary = _prelude_rule(_sh_binary, main = attrs.source(), resources = _SOURCES, append_script_extension = attrs.bool(default = True), copy_resources = _FALSE)
+sh_binary = _prelude_rule(_sh_binary, main = attrs.source(), resources = _SOURCES, append_script_extension = attrs.bool(default = True), copy_resources = _IGNORED)
 
 _PROGRAM = attrs.option(attrs.one_of(attrs.dep(), attrs.source()))
 
@@ -59,7 +59,7 @@ command_alias = _prelude_rule(
     env = _ENV,
     resources = _SOURCES,
     executable_name = _OPTIONAL_STRING,
-    run_using_single_arg = _FALSE,
+    run_using_single_arg = _IGNORED,
 )
 
 _PythonToolchainInfo = provider(["interpreter"])

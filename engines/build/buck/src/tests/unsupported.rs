@@ -93,3 +93,16 @@ fn a_use_with_unknown_effects_fails_every_target() {
         );
     }
 }
+
+#[test]
+fn settings_of_buck2_that_nothing_reads_are_named() {
+    let files = "--- BUCK\ngenrule(name = 't', out = 'o', cmd = read_config('build', 'mode'))";
+    let settings = "build.mode=a build.threads=2 own.key=b project.ignore=c buck2_re_client.max_total_batch_size=1";
+    assert_eq!(
+        plan(files, &format!("//:t {settings}")).unwrap().messages,
+        [
+            "`buck2_re_client.max_total_batch_size` in .buckconfig is unsupported and has no effect",
+            "`build.threads` in .buckconfig is unsupported and has no effect",
+        ]
+    );
+}

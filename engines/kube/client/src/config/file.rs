@@ -160,8 +160,9 @@ fn stringify(value: &Value) -> Value {
 fn normalize(section: &Value, dir: &Path) -> Map<String, Value> {
     let mut fields = Map::new();
     for (key, value) in section.as_object().into_iter().flatten() {
-        // Plugins never get a terminal, so their interactive mode has no effect.
-        if value.is_null() || *value == "" || key == "interactiveMode" {
+        // Plugins never get a terminal. The mode that requires one is kept to explain a failure.
+        let is_optional_terminal = key == "interactiveMode" && *value != "Always";
+        if value.is_null() || *value == "" || is_optional_terminal {
             continue;
         }
         let value: Value = match (key.as_str(), scalar_text(value)) {
