@@ -93,8 +93,12 @@ pub fn config_file() -> PathBuf {
 pub fn main(fronts: Fronts) -> ExitCode {
     let args = Vec::from_iter(std::env::args_os());
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
-        if let Err(failure) = guard::check_drop_in(drop_in) {
-            return exit_code(Err(failure));
+        let treatment = match guard::check_drop_in(drop_in) {
+            Ok(treatment) => treatment,
+            Err(failure) => return exit_code(Err(failure)),
+        };
+        if let Some(result) = redact::run_drop_in(&args, treatment) {
+            return exit_code(result);
         }
         return (drop_in.run)(is_program, args[if is_program { 1 } else { 2 }..].to_vec());
     }

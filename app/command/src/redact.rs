@@ -3,12 +3,14 @@
 //! Commands need not redact their output, which passes through the relay of `qd-cli`. Without the guard, every function
 //! here returns its input.
 
-use std::{borrow::Cow, cell::OnceCell};
+use std::{borrow::Cow, cell::OnceCell, path::Path, sync::OnceLock};
 
 use qd_core::{Fields, Filter, Timestamp, TypedValue, ValueRef};
 use qd_redact::{MARKER, Redactor, is_secret_field};
 
-use crate::{Cli, Failure, guard::is_redacting, session};
+use crate::{Failure, guard::is_redacting, session};
+
+static USER_RULES: OnceLock<Vec<String>> = OnceLock::new();
 
 /// Returns the built-in rules and the user's, if the guard is on.
 #[must_use]
@@ -16,11 +18,19 @@ pub fn redactor() -> Option<Redactor> {
     is_redacting().then(Redactor::configured)
 }
 
-/// Installs the user's rules. Those of the default configuration apply even if `--config` names another file.
+/// Returns the user's rules for another host to apply, if the guard is on.
+#[must_use]
+pub fn user_rules() -> Option<Vec<String>> {
+    is_redacting().then(|| USER_RULES.get().cloned().unwrap_or_default())
+}
+
+/// Installs the user's rules. Those of the default configuration apply even if `config` names another file.
 /// Fails if a rule is invalid or cannot be read, because its secrets would be printed.
-pub fn install_rules(cli: &Cli) -> Result<Redactor, Failure> {
+pub fn install_rules(config: Option<&Path>) -> Result<Redactor, Failure> {
     let mut redactor = Redactor::default();
-    for file in cli.config.iter().chain([&session::paths().config_file()]) {
+    let mut rules = Vec::new();
+    let default_config = session::paths().config_file();
+    for file in config.into_iter().chain([default_config.as_path()]) {
         let failed = |cause: String| {
             Failure::failed(format!(
                 "cannot load the rules for --redact from {}: {cause}",
@@ -36,7 +46,9 @@ pub fn install_rules(cli: &Cli) -> Result<Redactor, Failure> {
         for rule in &loaded.config.redact {
             redactor.add_rule(rule).map_err(|error| failed(error.to_string()))?;
         }
+        rules.extend(loaded.config.redact);
     }
+    USER_RULES.get_or_init(|| rules);
     redactor.install();
     Ok(redactor)
 }
@@ -44,21 +56,6 @@ pub fn install_rules(cli: &Cli) -> Result<Redactor, Failure> {
 /// Returns the error for a flag or command that could reveal a secret. `reason` follows "because".
 pub fn unsupported(subject: &str, reason: &str) -> Failure {
     Failure::usage(format!("{subject} is unsupported with --redact, because {reason}"))
-}
-
-/// Redacts a text. Call it before the text is shortened, which can make a secret unrecognisable.
-#[must_use]
-pub fn text(text: &str) -> Cow<'_, str> {
-    redactor().map_or(text.into(), |redactor| redactor.text(text))
-}
-
-/// Redacts the value of a field. All of it is a secret if the name announces one.
-#[must_use]
-pub fn field<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
-    if is_redacting() && is_secret_field(name, value.as_bytes()) {
-        return MARKER.into();
-    }
-    text(value)
 }
 
 /// Returns whether the redacted item matches.

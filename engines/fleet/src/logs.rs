@@ -122,7 +122,8 @@ impl Host {
     /// Queries a host whose collector is older. Shell tools replace it if it cannot run the query, or if it may
     /// return another result and they can copy all of the files.
     async fn query_older(&self, mut query: LogQuery, state: &mut QueryState, results: &Sender<Message>) -> Result<()> {
-        let is_unsupported = matches!(query.output, LogOutput::Stats(_)) || !query.settings.is_empty();
+        let has_new_options = !query.settings.is_empty() || query.redaction.is_some();
+        let is_unsupported = matches!(query.output, LogOutput::Stats(_)) || has_new_options;
         let may_differ = Filters::new(&query).is_ok_and(|filters| filters.uses_fields || filters.is_extended);
         let ((mut channel, platform), mut listed) = (self.prepare().await?, LogSummary::default());
         let reader = Reader::new(&mut channel, &query, &mut listed).await?;

@@ -33,7 +33,7 @@ Pass --no-index to bypass it.
 ";
 
 /// Whether the arguments are about the index, rather than a search for the word.
-pub(crate) fn is_index_command(arguments: &[OsString]) -> bool {
+pub fn is_index_command(arguments: &[OsString]) -> bool {
     match arguments {
         [word, verb, ..] => word == "index" && (VERBS.iter().any(|v| verb == v) || verb == "--help"),
         _ => false,

@@ -26,6 +26,7 @@ mod narrow;
 mod ordered;
 mod paths;
 mod plan;
+mod redaction;
 mod report;
 mod run;
 mod sorted_writer;
@@ -38,6 +39,7 @@ mod worker;
 use std::ffi::OsString;
 
 pub use error::{Error, ValueError};
+pub use index::is_index_command;
 
 /// Runs a ripgrep command line. Returns 0 if something matched, 1 if nothing did, and 2 after an error.
 ///
@@ -45,7 +47,13 @@ pub use error::{Error, ValueError};
 /// standard output and messages to standard error.
 pub fn rg(args: impl IntoIterator<Item = OsString>, name: &str) -> u8 {
     let report = report::Report::new(name);
-    ended(run::command_line(args.into_iter().collect(), &report), &report)
+    ended(run::command_line(args.into_iter().collect(), None, &report), &report)
+}
+
+/// As [`rg`], but it redacts each file before it is searched. It uses no index, and converts no encoding.
+pub fn rg_redacted(args: Vec<OsString>, name: &str, redactor: qd_redact::Redactor) -> u8 {
+    let report = report::Report::new(name);
+    ended(run::command_line(args, Some(redactor), &report), &report)
 }
 
 /// Runs a `qd search` command line: ripgrep's, plus `index build`, `index status`, `index drop`, `index audit` and

@@ -57,6 +57,8 @@ pub(crate) struct Plan {
     pub(crate) column: bool,
     pub(crate) line_number: bool,
     pub(crate) with_filename: bool,
+    /// The rules by which files are redacted before they are searched.
+    pub(crate) redactor: Option<qd_redact::Redactor>,
     terminal: bool,
     cwd: PathBuf,
     globs: Override,
@@ -165,12 +167,25 @@ impl Plan {
                 _ => false,
             }),
             with_filename: low.with_filename.unwrap_or(low.vimgrep || !paths.one_file),
+            redactor: None,
             terminal,
             cwd,
             patterns,
             paths,
             low,
         })
+    }
+
+    /// Makes the search see only redacted text. Fails for the flags that would change a file's bytes before that.
+    pub(crate) fn redact_with(&mut self, redactor: qd_redact::Redactor) -> Result<(), Error> {
+        if matches!(self.low.encoding, Encoding::Named(_)) || self.low.pre.is_some() {
+            let message = "--encoding and --pre are unsupported with --redact, because they can disguise a secret";
+            return Err(io::Error::other(message).into());
+        }
+        // The searcher would convert UTF-16 after the redaction, and an index has the secrets.
+        (self.low.encoding, self.low.no_index) = (Encoding::Raw, true);
+        self.redactor = Some(redactor);
+        Ok(())
     }
 
     pub(crate) fn can_match(&self) -> bool {

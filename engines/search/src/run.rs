@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use grep_printer::Stats;
 use ignore::{WalkBuilder, WalkState};
+use qd_redact::Redactor;
 use termcolor::{Buffer, BufferWriter, WriteColor};
 
 use crate::chunks::{ChunkedOutcome, ChunkedSearch};
@@ -44,13 +45,16 @@ const MAX_SPOOLED_BYTES: usize = 8 << 20;
 const BATCHES_AHEAD: usize = 16;
 
 /// Runs a command line and returns its exit code.
-pub(crate) fn command_line(arguments: Vec<OsString>, report: &Report) -> Result<u8, Error> {
+pub(crate) fn command_line(arguments: Vec<OsString>, redactor: Option<Redactor>, report: &Report) -> Result<u8, Error> {
     let low = flags::read(arguments, report)?;
     if let Some(special) = low.special {
         let (text, code) = generate::special(special, report.name());
         return write_text(&text, code);
     }
-    let plan = Plan::new(low)?;
+    let mut plan = Plan::new(low)?;
+    if let Some(redactor) = redactor {
+        plan.redact_with(redactor)?;
+    }
     // Only after the other arguments have been validated.
     if let Mode::Generate(kind) = plan.low.mode {
         return write_text(&generate::file(kind, report.name()), EXIT_MATCH);

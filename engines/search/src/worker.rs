@@ -19,6 +19,7 @@ use crate::flags::low::OutputMode;
 use crate::haystack::Haystack;
 use crate::map::MappedFile;
 use crate::plan::{BinaryFiles, Plan};
+use crate::redaction::RedactingReader;
 use crate::spool::Spool;
 
 /// Files of this size and larger are mapped when they are searched whole.
@@ -72,6 +73,7 @@ pub(crate) struct Worker<W> {
     unpackers: Option<DecompressionReaderBuilder>,
     whole_files: bool,
     buffer: PageBuffer,
+    redactor: Option<qd_redact::Redactor>,
 }
 
 impl<W: WriteColor> Worker<W> {
@@ -95,6 +97,7 @@ impl<W: WriteColor> Worker<W> {
             unpackers,
             whole_files: plan.whole_files,
             buffer: PageBuffer::default(),
+            redactor: plan.redactor.clone(),
         })
     }
 
@@ -106,10 +109,11 @@ impl<W: WriteColor> Worker<W> {
         &self.engine
     }
 
-    /// Returns whether the file is read directly, without a preprocessor or decompressor.
+    /// Returns whether the file is read directly, without a preprocessor, decompressor or redaction.
     pub(crate) fn reads_itself(&self, path: &Path) -> bool {
         let program = self.program.is_some() && self.is_for_program(path);
         !program
+            && self.redactor.is_none()
             && !self
                 .unpackers
                 .as_ref()
@@ -194,6 +198,19 @@ impl<W: WriteColor> Worker<W> {
     }
 
     fn run(&mut self, path: &Path, source: Source<'_>) -> io::Result<Outcome> {
+        let Some(redactor) = &self.redactor else {
+            return self.run_engine(path, source);
+        };
+        let input: Box<dyn Read + '_> = match source {
+            Source::File(file) => Box::new(file),
+            Source::Bytes(bytes) => Box::new(bytes),
+            Source::Reader(reader) => Box::new(reader),
+        };
+        let mut redacted = RedactingReader::new(input, redactor);
+        self.run_engine(path, Source::Reader(&mut redacted))
+    }
+
+    fn run_engine(&mut self, path: &Path, source: Source<'_>) -> io::Result<Outcome> {
         match &self.engine {
             Engine::Regex(matcher) => drive(matcher, &mut self.searcher, &mut self.printer, path, source),
             Engine::Pcre2(matcher) => drive(matcher, &mut self.searcher, &mut self.printer, path, source),

@@ -10,6 +10,7 @@ use std::{
     ffi::OsString,
     io,
     os::unix::process::{CommandExt, ExitStatusExt},
+    path::Path,
     process::{Child, Command, ExitStatus},
 };
 
@@ -31,17 +32,29 @@ use relay::{Destination, Relay, Syntax};
 const RELAY_VARIABLE: &str = "QD_REDACT_RELAY";
 
 /// Runs the command line in a child whose output is redacted, and returns its result. Returns `None` if this process
-/// is to run the command: without the guard, or as that child.
+/// is to run the command: without the guard, for a protocol, or as that child.
 pub(crate) fn run(
     cli: &Cli,
     matches: &ArgMatches,
     args: &[OsString],
     treatment: Option<Output>,
 ) -> Option<Result<(), Failure>> {
+    let syntax = (treatment != Some(Output::Protocol)).then(|| output_syntax(matches));
+    relay(cli.config.as_deref(), syntax, args)
+}
+
+/// As [`run`], for another program's command line.
+pub(crate) fn run_drop_in(args: &[OsString], treatment: Option<Output>) -> Option<Result<(), Failure>> {
+    let syntax = (treatment != Some(Output::Protocol)).then_some(Syntax::Lines);
+    relay(None, syntax, args)
+}
+
+/// Installs the user's rules, and starts the child unless the output has no `syntax` that can be redacted.
+fn relay(config: Option<&Path>, syntax: Option<Syntax>, args: &[OsString]) -> Option<Result<(), Failure>> {
     if !is_redacting() {
         return None;
     }
-    let redactor = match qd_command::redact::install_rules(cli) {
+    let redactor = match qd_command::redact::install_rules(config) {
         Ok(redactor) => redactor,
         Err(failure) => return Some(Err(failure)),
     };
@@ -50,8 +63,7 @@ pub(crate) fn run(
         let _unchanged = set_parent_process_death_signal(Some(Signal::TERM));
         return None;
     }
-    let is_protocol = treatment == Some(Output::Protocol);
-    (!is_protocol).then(|| run_child(args, &redactor, output_syntax(matches)))
+    syntax.map(|syntax| run_child(args, &redactor, syntax))
 }
 
 fn is_relayed() -> bool {

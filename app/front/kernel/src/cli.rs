@@ -213,7 +213,8 @@ fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), 
             lines += entry.lines().len();
             reports += usize::from(entry.report.is_some());
             lost = lost.saturating_add(entry.lost.unwrap_or(0));
-            if remaining == 0 || only_reports && entry.report.is_none() || !filter.matches(entry) {
+            if remaining == 0 || only_reports && entry.report.is_none() || !qd_command::redact::matches(&filter, entry)
+            {
                 continue;
             }
             remaining -= 1;

@@ -9,6 +9,7 @@ mod local_etcd;
 mod pane;
 mod recording;
 mod redis;
+mod secrets;
 mod verdict;
 
 use qd_command::Commands;

@@ -47,9 +47,7 @@ const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
     if let Err(failure) = check_read_only(is_rg, &arguments) {
         qd_command::output::print_stderr(&failure.text);
         failure.status.into()
-    } else if is_rg {
-        qd_search::rg(arguments, "rg").into()
-    } else if arguments.iter().any(is_remote) && qd_search::paths(&arguments).iter().any(is_remote) {
+    } else if !is_rg && arguments.iter().any(is_remote) && qd_search::paths(&arguments).iter().any(is_remote) {
         // The fleet's front searches other hosts.
         let mut qd = std::process::Command::new("/proc/self/exe");
         let error = qd
@@ -59,6 +57,12 @@ const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
             .exec();
         qd_command::output::print_stderr(&format!("cannot start qd fleet: {error}"));
         2.into()
+    } else if let Some(redactor) = qd_command::redact::redactor()
+        && (is_rg || !qd_search::is_index_command(&arguments))
+    {
+        qd_search::rg_redacted(arguments, if is_rg { "rg" } else { "qd search" }, redactor).into()
+    } else if is_rg {
+        qd_search::rg(arguments, "rg").into()
     } else {
         qd_search::search(arguments, "qd search").into()
     }

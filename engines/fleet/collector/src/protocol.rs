@@ -378,6 +378,9 @@ pub struct LogQuery {
     /// Returns only the entries after this checkpoint of the same query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume: Option<Checkpoint>,
+    /// If set, lines are redacted before they are filtered, by the built-in rules and these regular expressions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redaction: Option<Vec<String>>,
 }
 
 /// An entry of a log, with the lines that continue it.

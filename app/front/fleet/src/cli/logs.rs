@@ -149,6 +149,7 @@ fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
     query.filters = args.filter.iter().cloned().chain(args.time.to_filter()?).collect();
     query.filters.extend(args.grep.as_deref().map(grep_filter));
     query.settings = args.reading.settings();
+    query.redaction = qd_command::redact::user_rules();
     query.exclusions.clone_from(&args.filter_out);
     (query.level, query.follows, query.has_fields) = (args.level, args.follow, args.hosts.json);
     let default_tail = (args.follow && args.time.since.is_none()).then_some(FOLLOW_TAIL);

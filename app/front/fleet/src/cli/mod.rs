@@ -52,6 +52,14 @@ impl qd_command::Command for FleetCommands {
             Some(FleetCommand::Report(args)) => findings::print_report(cli, &args),
             Some(FleetCommand::Differences(args)) => findings::print_differences(&args),
             Some(FleetCommand::Logs(args)) => logs::run(*args),
+            Some(FleetCommand::Search(_) | FleetCommand::SearchLocations { .. })
+                if qd_command::guard::is_redacting() =>
+            {
+                Err(qd_command::redact::unsupported(
+                    "a search on other hosts",
+                    "they would search unredacted files; use `qd fleet logs --grep`",
+                ))
+            }
             Some(FleetCommand::Search(args)) => search::run(args),
             Some(FleetCommand::SearchLocations { arguments }) => search::run_locations(arguments),
             Some(FleetCommand::Run(args)) => run::run(*args),

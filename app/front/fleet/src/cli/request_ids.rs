@@ -30,6 +30,7 @@ pub(super) fn find(request: &Request, id: String, query: &LogQuery, time_filter:
     let mut linking = LogQuery::default();
     linking.paths.clone_from(&query.paths);
     linking.settings.clone_from(&query.settings);
+    linking.redaction.clone_from(&query.redaction);
     linking.output = LogOutput::Counts(vec!["request_id".to_owned(), "trace_id".to_owned()]);
     // A host that fails is not waited for again. The query for the entries reports it.
     let mut failed = HashSet::new();

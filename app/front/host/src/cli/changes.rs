@@ -112,7 +112,7 @@ pub(super) fn print_changes(cli: &Cli, args: &ChangesArgs, outer: &TableArgs, ti
     let is_in_range = |change: &&Change| change.time >= since && range.contains(change.time);
     let mut changes = Vec::from_iter(all.iter().filter(is_in_range));
     let (total, matcher) = (changes.len(), filter.at(state.sample.time));
-    changes.retain(|change| matcher.matches(&ChangeFields(change)));
+    changes.retain(|change| qd_command::redact::matches(&matcher, &ChangeFields(change)));
     for &(field, is_descending) in order.iter().rev() {
         changes.sort_by(|a, b| {
             let (a, b) = if is_descending { (b, a) } else { (a, b) };

@@ -6,6 +6,7 @@ mod files;
 mod map;
 mod past;
 mod preview;
+mod redaction;
 pub(crate) mod report;
 pub(crate) mod sampling;
 pub(crate) mod session;

@@ -16,7 +16,7 @@ use qd_host_rules::{DETECTION_TIME, Detector};
 use qd_host_tables::Query;
 use qd_os::text::escape_line;
 
-use super::{preview::Preview, session};
+use super::{preview::Preview, redaction::redact_state, session};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while the duration has passed and changes or evidence are still being read.
@@ -211,12 +211,14 @@ fn prefer_root_view(
     root: impl FnOnce(Updates) -> Option<Examination>,
     local: impl FnOnce() -> Examination,
 ) -> Examination {
-    if !has_root_view() {
-        return local();
-    }
-    root_updates()
-        .and_then(root)
-        .unwrap_or_else(|| local().without_root_view())
+    let mut host = if has_root_view() {
+        let from_root = root_updates().and_then(root);
+        from_root.unwrap_or_else(|| local().without_root_view())
+    } else {
+        local()
+    };
+    host.state = Arc::new(redact_state(Arc::unwrap_or_clone(host.state)));
+    host
 }
 
 /// Samples for a duration. The rates of the result are averages over all of it.
@@ -229,7 +231,7 @@ pub(super) fn observe(duration: Duration) -> Examination {
 
 /// Returns the state of the machine each second, as this process sees it.
 pub(super) fn watch() -> impl Iterator<Item = HostState> {
-    LocalSampling::new(None).map(|(state, _)| state)
+    LocalSampling::new(None).map(|(state, _)| redact_state(state))
 }
 
 /// Samples as [`observe`] does, and waits up to ten seconds for the changes.

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use qd_command::{Failure, filter, output};
+use qd_command::{Failure, filter, guard::is_redacting, output, redact};
 use qd_core::Timestamp;
 use qd_kube::{Listing, Manifest, Resource, Row, Table};
 use qd_os::text::escape_line;
@@ -12,6 +12,14 @@ use super::{KubeArgs, OutputFormat, cluster::check_errors};
 
 type SelectedRows<'a> = (&'a Table, Vec<Arc<Row>>);
 
+/// As [`Table::select`], but the filter receives redacted cells.
+fn select_redacted(table: &Table, rows: &mut Vec<Arc<Row>>, filter: &qd_core::Filter, now: qd_core::Timestamp) {
+    table.select(rows, &qd_core::Filter::default(), now);
+    rows.retain(|row| redact::matches(filter, &table.fields(row, now)));
+    rows.sort_by(|a, b| redact::compare(filter, &table.fields(a, now), &table.fields(b, now)));
+    rows.truncate(qd_command::rows::row_limit(filter));
+}
+
 /// Returns the tables that have matching rows, with those.
 pub(super) fn select<'a>(listing: &'a Listing, args: &KubeArgs) -> Result<Vec<SelectedRows<'a>>, Failure> {
     let now = qd_kit::now().at;
@@ -20,7 +28,11 @@ pub(super) fn select<'a>(listing: &'a Listing, args: &KubeArgs) -> Result<Vec<Se
     for (table, filter) in listing.tables.iter().zip(filters) {
         let rows = filter.and_then(|filter| {
             let mut rows = table.rows.clone();
-            table.select(&mut rows, &filter, now);
+            if is_redacting() {
+                select_redacted(table, &mut rows, &filter.at(now), now);
+            } else {
+                table.select(&mut rows, &filter, now);
+            }
             if rows.is_empty() {
                 filter::refuse_doubtful(&filter)?;
             }

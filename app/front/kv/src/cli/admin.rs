@@ -108,6 +108,7 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     for line in request(&a.at, "/order", Some(&AdminCommand::Mvcc { key: hex(&key) }))?.lines() {
         let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
         let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
+        let value = value.map(|value| crate::secrets::redact_value(&key, value));
         kind.set(&mut v, "value", value.as_deref());
         let cells = vec![
             v["commit_ts"].to_string(),

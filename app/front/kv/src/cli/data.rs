@@ -23,7 +23,7 @@ use super::{
     args::{CasArgs, DecodeArgs, DeleteArgs, GetArgs, KeyspaceArgs, PutArgs, ScanArgs, StoreArgs, TxnArgs},
     store::{Store, etcd_failure},
 };
-use crate::kubernetes;
+use crate::{kubernetes, secrets::redact_value};
 
 /// A key and its value.
 type Pair = (Vec<u8>, Vec<u8>);
@@ -42,7 +42,7 @@ pub(super) fn filter_schema() -> Schema {
 impl KeyspaceArgs {
     /// Applies a filter to the fields `key` and `value`, in their printed form.
     fn matches(&self, filter: &Filter, key: &[u8], value: &[u8]) -> bool {
-        filter.is_empty() || filter.matches(&JsonFields(&self.fields(key, Some(value))))
+        filter.is_empty() || qd_command::redact::matches(filter, &JsonFields(&self.fields(key, Some(value))))
     }
 
     /// Returns the pairs in the order of the filter's `sort:`.
@@ -141,7 +141,9 @@ impl KeyspaceArgs {
 impl DecodeArgs {
     /// Returns a Kubernetes object as JSON, if the user wants that. By default, a pipe receives the stored bytes.
     pub(super) fn object(&self, value: &[u8], kind: &KeyspaceArgs, store: &StoreArgs) -> Option<Value> {
-        let is_wanted = || self.decode || !kind.hex && !store.at.json && std::io::stdout().is_terminal();
+        let is_for_terminal = || !kind.hex && !store.at.json && std::io::stdout().is_terminal();
+        // Only a decoded object can be redacted in parts.
+        let is_wanted = || self.decode || qd_command::guard::is_redacting() || is_for_terminal();
         (value.starts_with(kubernetes::MAGIC) && is_wanted()).then(|| kubernetes::decode(value))?
     }
 }
@@ -178,6 +180,7 @@ pub(super) fn get(
         Some(object) => format!("{object:#}").into_bytes(),
         None => stored,
     });
+    let value = value.map(|value| redact_value(&key, value));
     if a.store.at.json {
         let mut object = a.kind.json(&key, value.as_deref());
         if let Some(entry) = entry {
@@ -296,7 +299,8 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
             let decoded = pairs.into_iter().map(|(key, stored)| {
                 let object = a.values.object(&stored, &a.kind, &a.store);
-                (key, object.map_or(stored, |object| object.to_string().into_bytes()))
+                let value = redact_value(&key, object.map_or(stored, |object| object.to_string().into_bytes()));
+                (key, value)
             });
             found.extend(decoded.filter(|(k, v)| a.kind.matches(&filter, k, v)));
             if is_sorted {

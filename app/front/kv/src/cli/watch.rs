@@ -19,7 +19,9 @@ use super::args::{WatchArgs, WatchStart};
 fn print_change(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Option<&[u8]>, at: u64) {
     let object = value.and_then(|stored| a.values.object(stored, &a.kind, &a.store));
     let decoded = object.map(|object| object.to_string());
-    let value = decoded.as_ref().map(String::as_bytes).or(value);
+    let value = decoded.map(String::into_bytes).or_else(|| value.map(<[u8]>::to_vec));
+    let value = value.map(|value| crate::secrets::redact_value(key, value));
+    let value = value.as_deref();
     if !filter.accepts(&JsonFields(&a.kind.fields(key, value))) {
         return;
     }

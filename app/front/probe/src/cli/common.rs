@@ -279,7 +279,7 @@ impl Run {
 
     /// Returns whether an event passes `--filter`, and `--count` has room for it.
     pub(super) fn accepts(&self, event: &impl Fields) -> bool {
-        !self.is_count_reached() && self.filter.matches(event)
+        !self.is_count_reached() && qd_command::redact::matches(&self.filter, event)
     }
 
     fn is_count_reached(&self) -> bool {

@@ -21,6 +21,10 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
             "tap is unsupported with --admin; select a local proxy with --name",
         ));
     }
+    if qd_command::guard::is_redacting() && !a.filter.text()?.is_empty() {
+        let reason = "the proxy applies it to unredacted requests";
+        return Err(qd_command::redact::unsupported("a filter of `qd proxy tap`", reason));
+    }
     let mut request = json!(ControlRequest::Tap {
         filter: a.filter.text()?
     });

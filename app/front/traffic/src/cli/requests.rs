@@ -134,7 +134,7 @@ impl RequestOutput {
     /// Returns whether more requests are wanted.
     pub(super) fn add(&mut self, request: Request) -> Result<bool, Failure> {
         let request = RequestFlow::from(request);
-        if self.remaining == 0 || !self.filter.matches(&request) {
+        if self.remaining == 0 || !qd_command::redact::matches(&self.filter, &request) {
             return Ok(self.remaining > 0);
         }
         self.remaining -= 1;

@@ -12,7 +12,7 @@ use qd_core::Timestamp;
 use qd_logs_view::{EntryJoiner, EntryRows, Row, Tail, View};
 
 use super::{
-    Error, Filters, JOURNAL, Sink, correcting,
+    Error, Filters, JOURNAL, Sink, configured,
     entries::{Newest, parse_entry},
     is_compressed, names, open, options,
     resume::unread_files,
@@ -87,7 +87,7 @@ impl Follower {
     ) -> Result<Self, Error> {
         // The times of files are coarser than the clock.
         let (view, started) = (
-            correcting(View::tail_only(options(query)?)?, query),
+            configured(View::tail_only(options(query)?)?, query)?,
             SystemTime::now() - Duration::from_secs(1),
         );
         let (host_now, corrected) = (crate::serve::now(), |time: Timestamp| {

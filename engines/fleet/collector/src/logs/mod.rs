@@ -22,6 +22,7 @@ use qd_logs_patterns::PatternCounter;
 use qd_logs_stats::{Stats, StatsQuery};
 pub use qd_logs_view::MAX_GROUPS;
 use qd_logs_view::{Aggregate, EntryJoiner, EntryRows, Options, Row, SourceRule, View};
+use qd_redact::Redactor;
 pub use resume::gap_note;
 use sources::Sources;
 pub use sources::{
@@ -46,6 +47,9 @@ pub enum Error {
     /// A filter cannot be used.
     #[error("invalid filter: {0}")]
     Filter(String),
+    /// The query cannot be run on redacted lines.
+    #[error("cannot redact the logs: {0}")]
+    Redaction(String),
     /// A log cannot be read.
     #[error(transparent)]
     Read(#[from] qd_logs_view::Error),
@@ -91,7 +95,7 @@ pub(crate) fn run(query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
     if filters.since.is_none() && !sources.units.is_empty() {
         summary.warnings.push(JOURNAL_WARNING.to_owned());
     }
-    let past = correcting(View::for_queries(options(query)?)?, query);
+    let past = configured(View::for_queries(options(query)?)?, query)?;
     // The tail starts first, so that no line falls between the two. The past then leaves out what the tail returns.
     let follower = query
         .follows
@@ -136,12 +140,35 @@ pub fn validate(query: &LogQuery) -> Result<(), Error> {
     if !query.settings.is_empty() {
         View::for_queries(options(query)?)?.add_reader("-", Box::new(io::empty()))?;
     }
+    redactor(query)?;
     Filters::new(query).map(drop)
 }
 
-fn correcting(view: View, query: &LogQuery) -> View {
+/// Returns the rules of a query that redacts. Fails if the query could reach secrets despite them.
+fn redactor(query: &LogQuery) -> Result<Option<Redactor>, Error> {
+    let Some(rules) = &query.redaction else {
+        return Ok(None);
+    };
+    let mut filters = query.filters.iter().chain(&query.exclusions);
+    let has_vrl = filters.any(|text| qd_logs_condition::program(text).is_some());
+    if has_vrl || query.settings.iter().any(|(key, _)| key == "encoding") {
+        return Err(Error::Redaction("VRL and --encoding are unsupported".to_owned()));
+    }
+    let mut redactor = Redactor::default();
+    for rule in rules {
+        let added = redactor.add_rule(rule);
+        added.map_err(|error| Error::Redaction(error.to_string()))?;
+    }
+    Ok(Some(redactor))
+}
+
+/// Applies a query's clock offset and redaction to a view that has no source yet.
+fn configured(view: View, query: &LogQuery) -> Result<View, Error> {
     view.set_default_clock(query.clock_offset.saturating_neg());
-    view
+    if let Some(redactor) = redactor(query)? {
+        view.redact_with(redactor);
+    }
+    Ok(view)
 }
 
 /// Runs a query on the texts of logs, each with its name. `zone` is that of times which name none.
@@ -192,13 +219,13 @@ pub fn run_on_copies(
     summary: LogSummary,
     sink: &mut dyn Sink,
 ) -> Result<(), Error> {
-    let view = correcting(
+    let view = configured(
         View::for_queries(Options {
             zone,
             ..options(query)?
         })?,
         query,
-    );
+    )?;
     let mut headers = HashMap::new();
     for copy in copies {
         let id = view.add_copy(&copy.name, Box::new(Cursor::new(copy.bytes)), copy.modified)?;

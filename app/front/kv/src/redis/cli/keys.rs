@@ -26,7 +26,10 @@ use super::{
     args::{KeyArgs, ScanArgs, UsageArgs},
     nodes::print_facts,
 };
-use crate::redis::{describe, tables};
+use crate::{
+    redis::{describe, tables},
+    secrets,
+};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -139,7 +142,16 @@ impl Invocation<'_> {
     }
 
     pub(super) fn get(&self, args: &KeyArgs, limit: u64) -> Result<(), Failure> {
-        let entry = self.entry(args, limit, MAX_VALUE_BYTES)?;
+        let mut entry = self.entry(args, limit, MAX_VALUE_BYTES)?;
+        match &mut entry.content {
+            Content::Bytes(bytes) => *bytes = secrets::redact_value(&entry.info.key, std::mem::take(bytes)),
+            Content::Items(items) => {
+                for words in items {
+                    secrets::redact_item(&entry.info.key, entry.info.kind.as_deref(), words);
+                }
+            }
+            _ => {}
+        }
         let print_line = |words: &[Vec<u8>]| {
             print_data(&Vec::from_iter(words.iter().map(|word| args.encode(word))).join(&b'\t'));
             print_data("\n");
@@ -198,7 +210,7 @@ impl Invocation<'_> {
             for mut info in keys {
                 info.key = prefix.encode(&info.key);
                 let row = tables::key_row(&info);
-                if !filter.matches(&JsonFields(&row))
+                if !qd_command::redact::matches(&filter, &JsonFields(&row))
                     || !seen.insert(info.key.clone())
                     || seen.len() > limit
                     || args.count_only

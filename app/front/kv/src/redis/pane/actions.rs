@@ -324,7 +324,7 @@ impl RedisView {
         };
         let is_secret = match &input {
             Input::Setting(_, name) => qd_kv_redis::is_secret_setting(name),
-            Input::Value(key) => super::is_secret(key),
+            Input::Value(key) => crate::secrets::is_secret(key),
             other => matches!(other, Input::Password(_)),
         };
         let prompt = Prompt::new(format!("{label}: "), "", help);

@@ -6,7 +6,8 @@ use qd_pane::{Refused, SessionHooks, view::refused};
 use qd_tty::Rect;
 use qd_ui::Role;
 
-use super::{KEYS, LARGEST, RedisView, is_secret, report_of};
+use super::{KEYS, LARGEST, RedisView, report_of};
+use crate::secrets::is_secret;
 use crate::{
     recording::{near_selection, session_ids},
     redis::tables,

@@ -105,12 +105,6 @@ fn report_of(tab: usize) -> Option<Report> {
     TABS.get(tab)?.1
 }
 
-/// Returns whether a key or field is named like a secret.
-fn is_secret(name: &[u8]) -> bool {
-    let name = String::from_utf8_lossy(name);
-    name.split(':').any(qd_redact::is_secret_name) || qd_redact::is_secret_path(&name.replace(':', "/"))
-}
-
 struct RedisView {
     attachment: Attachment,
     status: Arc<Status>,
