@@ -17,6 +17,7 @@ use crate::{
 
 const NOBODY: u32 = 65534;
 const OBJECT: &[u8] = include_bytes!("../../engines/probe/tests/objects/counter.bpf.o");
+const CLASSIFIER: &[u8] = include_bytes!("../../engines/probe/tests/objects/classifier.bpf.o");
 
 fn can_trace(house: &House) -> bool {
     let output = house.run(&["probe", "exec", "--", "true"]);
@@ -232,6 +233,45 @@ fn without_root_the_capabilities_are_named_and_an_object_is_listed() {
     );
     let listing: Value = serde_json::from_slice(&run(&["object", "own.o", "--list", "--json"]).stdout).unwrap();
     assert_eq!(listing["programs"][1]["section"], "raw_tp/sys_exit");
+}
+
+#[test]
+fn a_classifier_reports_typed_events_and_log_messages() {
+    let house = House::new();
+    if !can_trace(&house) || !["unshare", "ip", "python3"].into_iter().all(qd_test_support::installed) {
+        return;
+    }
+    let object = house.file("classifier.o", "");
+    fs::write(&object, CLASSIFIER).unwrap();
+    // The header of the table appears once the program is attached.
+    let script = r#"
+import socket, subprocess, sys
+subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+receiver = socket.socket(type=socket.SOCK_DGRAM)
+receiver.bind(("127.0.0.1", 0))
+options = "--attach report=lo:egress --type packets=packet --count 4 --duration 60s".split()
+probe = subprocess.Popen([sys.argv[1], "probe", "object", sys.argv[2], *options], stdout=subprocess.PIPE, text=True)
+probe.stdout.readline()
+receiver.sendto(b"x", receiver.getsockname())
+print(probe.stdout.read())
+sys.exit(probe.wait())
+"#;
+    let mut command = Command::new("unshare");
+    command.args(["--net", "python3", "-c", script]).arg(qd()).arg(&object);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let table = String::from_utf8(output.stdout).unwrap();
+    let table = Vec::from_iter(table.split_whitespace()).join(" ");
+    let packet = "{length: 43, delta: -3, version: 4, offset: -2, is_local: true, verdict: PASS, device: \"lo\", \
+        ports: [80, 443]}";
+    for row in [
+        "AYA_LOGS log - warn: sent",
+        &format!("packets ring - {packet}"),
+        &format!("last entry 7 {packet}"),
+        "{seen: 1, last_length: 43}",
+    ] {
+        assert!(table.contains(row), "{row} in {table}");
+    }
 }
 
 #[test]

@@ -42,12 +42,26 @@ pub struct EventField {
 impl EventField {
     /// Returns a record's value for display. A failed exec is shown with its path, which its arguments rarely have.
     pub fn text(&self, record: &Record) -> Option<String> {
-        let value = record.get(self.name)?;
+        let decoded = self.decoded_name().and_then(|name| record.get(name));
+        let value = decoded.or_else(|| record.get(self.name))?;
+        let is_log_message = self.name == "data" && record.get("log_target").is_some();
+        if is_log_message {
+            return Some(format!("{}: {value}", record.severity().name()));
+        }
         match record.get("path") {
             Some(path) if self.name == "command" && record.severity() > Severity::Info => {
                 Some(format!("{path}: {value}"))
             }
             _ => Some(value.to_string()),
+        }
+    }
+
+    /// Returns the field that is shown in place of this one's hex, in the records that have it.
+    fn decoded_name(&self) -> Option<&'static str> {
+        match self.name {
+            "key" => Some("key_text"),
+            "data" => Some("text"),
+            _ => None,
         }
     }
 }
@@ -127,7 +141,8 @@ impl EventKind {
         fields.retain(|(_, value)| *value != Value::Null);
         let mut body = format!("{}:", self.name);
         for column in self.columns() {
-            let _infallible = match fields.iter().find(|(key, _)| key == column.name) {
+            let find = |name: &str| fields.iter().find(|(key, _)| key == name);
+            let _infallible = match column.decoded_name().and_then(find).or_else(|| find(column.name)) {
                 Some((_, Value::Str(text))) => write!(body, " {text}"),
                 Some((name, value)) => write!(body, " {name}={value}"),
                 None => Ok(()),

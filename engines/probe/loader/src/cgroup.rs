@@ -11,8 +11,9 @@ use crate::LoadError;
 /// The order in which v1 hierarchies are searched for a path without a mount point. Others come after these.
 const PREFERRED_CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
 
+/// A cgroup that existed when it was looked up.
 #[derive(Debug)]
-pub(crate) struct Cgroup {
+pub struct Cgroup {
     pub(crate) directory: PathBuf,
     pub(crate) id: u64,
     /// The ID of the v1 hierarchy, or 0 for v2.
@@ -29,7 +30,7 @@ struct Mount {
 
 impl Cgroup {
     /// Accepts a directory of a cgroup file system, or a path as in `/proc/PID/cgroup`.
-    pub(crate) fn find(path: &Path) -> Result<Self, LoadError> {
+    pub fn find(path: &Path) -> Result<Self, LoadError> {
         let read = |file| match fs::read(file) {
             Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             Err(error) => Err(LoadError::failed(format!("read {file}"), &error)),
@@ -59,7 +60,19 @@ impl Cgroup {
         })
     }
 
-    pub(crate) fn exists(&self) -> bool {
+    /// Opens the directory, for attaching a program. Only cgroup v2 has such hooks.
+    pub fn open(&self) -> Result<fs::File, LoadError> {
+        let directory = self.directory.display();
+        if self.hierarchy != 0 {
+            return Err(LoadError::Unsupported(format!(
+                "{directory} is in a cgroup v1 hierarchy, and programs attach only to cgroup v2"
+            )));
+        }
+        fs::File::open(&self.directory).map_err(|error| LoadError::failed(format!("open {directory}"), &error))
+    }
+
+    /// Returns false once the cgroup has been removed, even if another one has its path.
+    pub fn exists(&self) -> bool {
         fs::metadata(&self.directory).is_ok_and(|metadata| metadata.ino() == self.id)
     }
 }

@@ -15,6 +15,7 @@ mod throttle;
 
 pub use aya::include_bytes_aligned;
 pub use budget::{Budget, Overhead, ParseBudgetError, Usage};
+pub use cgroup::Cgroup;
 pub use error::LoadError;
 pub use event::{Header, KernelClock, c_string, split_event};
 pub use privileges::{Capability, kernel_btf, require};

@@ -13,7 +13,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::record;
+use super::decoder::Decoder;
 
 const PERF_BUFFER_PAGES: usize = 64;
 /// The most events of one ring in one read, so that a flood cannot keep the caller from stopping.
@@ -66,19 +66,19 @@ impl Buffers {
     }
 
     /// Emits a batch of events, and returns their number.
-    pub(super) fn read(&mut self, emit: &mut dyn FnMut(Record)) -> usize {
+    pub(super) fn read(&mut self, decoder: &mut Decoder, emit: &mut dyn FnMut(Record)) -> usize {
         let mut count = 0;
         for (name, ring) in &mut self.rings {
             for _ in 0..MAX_BATCH {
                 let Some(event) = ring.next() else { break };
-                emit(record(name, "ring", None, Some(&event), None));
+                emit(decoder.event(name, &event, None));
                 count += 1;
             }
         }
         for (name, cpu, buffer) in &mut self.perf {
             buffer.for_each(|event| match event {
                 PerfEvent::Sample { head, tail } => {
-                    emit(record(name, "perf", None, Some(&[head, tail].concat()), Some(*cpu)));
+                    emit(decoder.event(name, &[head, tail].concat(), Some(*cpu)));
                     count += 1;
                 }
                 PerfEvent::Lost { count } => self.lost += count,

@@ -8,9 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use aya_obj::{generated::bpf_map_type, maps::PinningType};
+use aya_obj::{btf::BtfFeatures, generated::bpf_map_type, maps::PinningType};
 use qd_probe_loader::{LoadError, c_string};
 use serde::Serialize;
+
+use super::aya_log::SCRATCH_MAP;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// A 64-bit little-endian ELF file.
@@ -47,8 +49,13 @@ pub struct MapEntry {
 }
 
 impl MapEntry {
-    pub(super) fn is_constant(&self) -> bool {
-        self.name.starts_with(".rodata")
+    /// Returns whether the map holds constants or aya-log's unfinished record, which are never shown.
+    pub(super) fn is_internal(&self) -> bool {
+        self.name.starts_with(".rodata") || self.name == SCRATCH_MAP
+    }
+
+    pub(super) fn is_buffer(&self) -> bool {
+        matches!(self.kind.as_str(), "ringbuf" | "perf_event_array")
     }
 }
 
@@ -59,6 +66,8 @@ pub struct ObjectFile {
     pub(super) path: PathBuf,
     #[serde(skip)]
     pub(super) bytes: Vec<u8>,
+    #[serde(skip)]
+    pub(super) btf: Option<Vec<u8>>,
     /// The programs, by name.
     pub programs: Vec<ProgramEntry>,
     /// The maps, by name.
@@ -72,6 +81,7 @@ impl ObjectFile {
         let mut object = Self {
             path: path.to_owned(),
             bytes: Vec::new(),
+            btf: None,
             programs: Vec::new(),
             maps: Vec::new(),
         };
@@ -89,7 +99,7 @@ impl ObjectFile {
             return Err(object.invalid("expected an ELF file from `clang -target bpf`"));
         }
         let parsed = object.guard(|| aya_obj::Object::parse(&object.bytes))?;
-        let parsed = parsed.map_err(|error| LoadError::failed(format!("parse {}", path.display()), &error))?;
+        let mut parsed = parsed.map_err(|error| LoadError::failed(format!("parse {}", path.display()), &error))?;
         for (name, program) in &parsed.programs {
             let function = parsed.functions.get(&program.function_key());
             object.programs.push(ProgramEntry {
@@ -111,6 +121,7 @@ impl ObjectFile {
                 is_pinned: map.pinning() != PinningType::None,
             });
         }
+        object.btf = object.guard(|| linked_btf(&mut parsed))?;
         object.programs.sort_by(|a, b| a.name.cmp(&b.name));
         object.maps.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(object)
@@ -124,6 +135,13 @@ impl ObjectFile {
     pub(super) fn guard<T>(&self, work: impl FnOnce() -> T) -> Result<T, LoadError> {
         catch_unwind(AssertUnwindSafe(work)).map_err(|_| self.invalid("the file is damaged"))
     }
+}
+
+/// Returns the BTF with the sizes of sections and the offsets of variables, which the compiler leaves out.
+fn linked_btf(object: &mut aya_obj::Object) -> Option<Vec<u8>> {
+    // With every feature on, aya replaces no type by a simpler one. If it fails, loading reports the error.
+    let features = BtfFeatures::new(true, true, true, true, true, true, true, true);
+    Some(object.fixup_and_sanitize_btf(&features).ok()??.to_bytes())
 }
 
 /// Reads a little-endian number of `N` bytes.

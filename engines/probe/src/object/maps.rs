@@ -1,4 +1,4 @@
-//! The elements of a user's maps, whose types are only known by their sizes.
+//! The elements of a user's maps, as bytes.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 use aya::maps::{Map, MapData};
 use qd_core::Record;
 
-use super::{MapEntry, record};
+use super::{MapEntry, decoder::Decoder};
 
 const MAX_ELEMENTS: usize = 4096;
 const BPF_MAP_LOOKUP_ELEM: libc::c_int = 1;
@@ -32,11 +32,11 @@ pub(super) struct MapWatcher {
 }
 
 impl MapWatcher {
-    /// Returns the map as the error if it is constant, or of a type without plain elements.
+    /// Returns the map as the error if it is internal, or of a type without plain elements.
     pub(super) fn new(entry: &MapEntry, map: Map) -> Result<Self, Box<Map>> {
         let is_array = matches!(map, Map::Array(_) | Map::PerCpuArray(_));
         let (map, cpus) = match (map, aya::util::nr_cpus()) {
-            (map, _) if entry.is_constant() => return Err(map.into()),
+            (map, _) if entry.is_internal() => return Err(map.into()),
             (Map::Array(map) | Map::HashMap(map) | Map::LruHashMap(map) | Map::LpmTrie(map), _) => (map, None),
             (Map::PerCpuArray(map) | Map::PerCpuHashMap(map) | Map::PerCpuLruHashMap(map), Ok(cpus)) => {
                 (map, Some(cpus))
@@ -57,7 +57,7 @@ impl MapWatcher {
     }
 
     /// Emits the elements that are new, changed or removed. Returns a notice the first time that some are left out.
-    pub(super) fn report_changes(&mut self, emit: &mut dyn FnMut(Record)) -> Option<String> {
+    pub(super) fn report_changes(&mut self, decoder: &Decoder, emit: &mut dyn FnMut(Record)) -> Option<String> {
         let keys = std::iter::successors(self.next_key(None), |key| self.next_key(Some(key)));
         let mut keys: Vec<_> = keys.take(MAX_ELEMENTS + 1).collect();
         let is_cut = keys.len() > MAX_ELEMENTS;
@@ -73,13 +73,7 @@ impl MapWatcher {
                     continue;
                 }
                 if current.insert(slot, hash).or(previous) != Some(hash) {
-                    emit(record(
-                        &self.name,
-                        "entry",
-                        Some(&key),
-                        Some(value),
-                        self.cpus.map(|_| cpu as u32),
-                    ));
+                    emit(decoder.element(&self.name, &key, Some(value), self.cpus.map(|_| cpu as u32)));
                 }
             }
         }
@@ -89,7 +83,7 @@ impl MapWatcher {
             .collect();
         missing.dedup();
         for key in missing.iter().filter(|key| self.lookup(key).is_none()) {
-            emit(record(&self.name, "removed", Some(key), None, None));
+            emit(decoder.element(&self.name, key, None, None));
         }
         let is_first_cut = is_cut && !std::mem::replace(&mut self.was_cut, true);
         is_first_cut.then(|| {

@@ -1,25 +1,39 @@
-//! A user's own eBPF object: its listing, attachment by section name, and its maps and events as hex.
+//! A user's own eBPF object: its listing, the attachment of its programs, and its maps, events and logs.
 
+mod aya_log;
+mod btf;
 mod buffers;
+mod bytes;
+mod classifier;
+mod declared;
+mod decoder;
 mod file;
 mod hook;
 mod maps;
+mod options;
+mod plan;
+mod value;
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
 
-use aya::{Ebpf, EbpfLoader, programs::links::FdLink};
-use qd_core::{Bytes, Clock, RealClock, Record, Severity, Value, filter::FieldType};
+use aya::{Ebpf, EbpfLoader};
+use qd_core::{Record, filter::FieldType};
 use qd_probe_loader::{Capability, LoadError, Progress, require};
 
 pub use file::{MapEntry, ObjectFile, ProgramEntry};
+pub use options::{Assignment, ObjectOptions, ParseAssignmentError};
 
-use crate::{EventKind, EventSource, event::field, probes::xdp::Interface};
+use crate::{EventKind, EventSource, event::field};
 use buffers::Buffers;
-use hook::Hook;
+use decoder::Decoder;
+use hook::Attachments;
 use maps::MapWatcher;
+use plan::Plan;
 
 const MAP_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_SHOWN_BYTES: usize = 1024;
 
 /// The probe's name and fields.
 pub const KIND: EventKind = EventKind {
@@ -30,7 +44,7 @@ pub const KIND: EventKind = EventKind {
             "event",
             FieldType::Keyword,
             7,
-            "ring or perf for an event; entry or removed for a map's element",
+            "ring or perf for an event; log for a message of aya-log; entry or removed for a map's element",
         ),
         field("key", FieldType::Keyword, 16, "the element's key, as hex"),
         field(
@@ -46,76 +60,65 @@ pub const KIND: EventKind = EventKind {
             0,
             "the CPU of a perf event, or of a per-CPU value",
         ),
+        field("key_text", FieldType::Keyword, 0, "the key, decoded by its BTF type"),
+        field(
+            "text",
+            FieldType::Text,
+            0,
+            "the event or value, decoded by its BTF type, or the log message",
+        ),
+        field(
+            "log_target",
+            FieldType::Keyword,
+            0,
+            "the target of a log message; by default its module",
+        ),
+        field("file", FieldType::Keyword, 0, "the source file of a log message"),
+        field("line", FieldType::Number, 0, "the source line of a log message"),
     ],
 };
 
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes
-        .iter()
-        .take(MAX_SHOWN_BYTES)
-        .flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-fn record(map: &str, event: &str, key: Option<&[u8]>, data: Option<&[u8]>, cpu: Option<u32>) -> Record {
-    let fields: [(&str, Value); _] = [
-        ("map", map.into()),
-        ("event", event.into()),
-        ("key", key.map(hex).into()),
-        ("data", data.map(hex).into()),
-        ("length", data.map(|data| Bytes(data.len() as u64)).into()),
-        ("cpu", cpu.into()),
-    ];
-    KIND.record(RealClock::new().now().wall, Severity::Info, fields)
-}
-
 struct ObjectSource {
-    /// The programs, and the links that they do not own.
-    attached: Option<(Ebpf, Vec<FdLink>)>,
-    interface: Option<Interface>,
+    /// The programs, which own most of their links. `None` once they are detached.
+    ebpf: Option<Ebpf>,
+    attachments: Attachments,
+    decoder: Decoder,
     buffers: Buffers,
     maps: Vec<MapWatcher>,
     read_at: Instant,
     notices: Vec<String>,
 }
 
-/// Loads every program whose section names a hook, and then attaches them. An XDP program needs `interface`.
+/// Loads every program whose section names a hook, and then attaches them. A network program needs `interface`.
 pub fn start(file: &ObjectFile, interface: Option<&str>) -> Result<Box<dyn EventSource>, LoadError> {
-    let refuse = |reason: String| {
-        Err(LoadError::Target(format!(
-            "cannot attach {}: {reason}",
-            file.path.display()
-        )))
+    let options = ObjectOptions {
+        interface: interface.map(str::to_owned),
+        ..ObjectOptions::default()
     };
+    start_with_options(file, &options)
+}
+
+/// Loads every program that has a hook in `options` or in its section, and then attaches them.
+///
+/// After an error nothing stays attached.
+pub fn start_with_options(file: &ObjectFile, options: &ObjectOptions) -> Result<Box<dyn EventSource>, LoadError> {
+    let refusal = |reason: &dyn Display| LoadError::Target(format!("cannot attach {}: {reason}", file.path.display()));
     if let Some(map) = file.maps.iter().find(|map| map.is_pinned) {
-        return refuse(format!("map `{}` requests pinning, and qd pins nothing", map.name));
+        return Err(refusal(&format!(
+            "map `{}` requests pinning, and qd pins nothing",
+            map.name
+        )));
     }
-    let interface = interface.map(Interface::find).transpose()?;
-    let (mut hooks, mut notices) = (Vec::new(), Vec::new());
-    for program in &file.programs {
-        match Hook::from_section(&program.section, interface.as_ref()) {
-            Ok(hook) => hooks.push((program.name.as_str(), hook)),
-            Err(error) => notices.push(format!("program `{}` is not attached: {error}", program.name)),
-        }
+    let Plan { hooks, mut notices } = Plan::new(&file.programs, options).map_err(|error| refusal(&error))?;
+    let decoder = Decoder::new(file, &options.types).map_err(|error| refusal(&error))?;
+    for (_, hook) in &hooks {
+        hook.check_target()?;
     }
-    if hooks.is_empty() {
-        return refuse(
-            notices
-                .into_iter()
-                .next()
-                .unwrap_or_else(|| "it has no programs".to_owned()),
-        );
+    let mut capabilities = Capability::TRACING.to_vec();
+    if hooks.iter().any(|(_, hook)| hook.needs_net_admin()) {
+        capabilities.push(Capability::NetAdmin);
     }
-    let has_xdp = hooks.iter().any(|(_, hook)| matches!(hook, Hook::Xdp(_)));
-    if interface.is_some() && !has_xdp {
-        return refuse("--interface applies only to an XDP program, and it has none".to_owned());
-    }
-    require(
-        &Capability::TRACING
-            .into_iter()
-            .chain(has_xdp.then_some(Capability::NetAdmin))
-            .collect::<Vec<_>>(),
-    )?;
+    require(&capabilities)?;
 
     let ebpf = file.guard(|| EbpfLoader::new().allow_unsupported_maps().load(&file.bytes))?;
     let mut ebpf = ebpf.map_err(|error| LoadError::from_object(&error))?;
@@ -135,20 +138,21 @@ pub fn start(file: &ObjectFile, interface: Option<&str>) -> Result<Box<dyn Event
             Ok(watcher) => maps.push(watcher),
             Err(map) => {
                 notices.extend(
-                    (!entry.is_constant()).then(|| format!("map `{}` ({}) is not shown", entry.name, entry.kind)),
+                    (!entry.is_internal()).then(|| format!("map `{}` ({}) is not shown", entry.name, entry.kind)),
                 );
                 buffers.hold(*map);
             }
         }
     }
-    let mut links = Vec::new();
+    let mut attachments = Attachments::default();
     for (name, hook) in &hooks {
-        links.extend(hook.attach(&mut ebpf, name)?);
+        hook.attach(&mut ebpf, name, &mut attachments)?;
     }
-    drop(hooks);
+    notices.append(&mut attachments.notices);
     Ok(Box::new(ObjectSource {
-        attached: Some((ebpf, links)),
-        interface,
+        ebpf: Some(ebpf),
+        attachments,
+        decoder,
         buffers,
         maps,
         read_at: Instant::now(),
@@ -158,8 +162,11 @@ pub fn start(file: &ObjectFile, interface: Option<&str>) -> Result<Box<dyn Event
 
 impl ObjectSource {
     fn read_maps(&mut self, emit: &mut dyn FnMut(Record)) {
-        self.notices
-            .extend(self.maps.iter_mut().filter_map(|map| map.report_changes(emit)));
+        self.notices.extend(
+            self.maps
+                .iter_mut()
+                .filter_map(|map| map.report_changes(&self.decoder, emit)),
+        );
         self.read_at = Instant::now();
     }
 }
@@ -170,14 +177,14 @@ impl Progress for ObjectSource {
     }
 
     fn target_end(&mut self) -> Option<String> {
-        self.interface.as_ref()?.end()
+        self.attachments.target_end()
     }
 }
 
 impl EventSource for ObjectSource {
     fn poll(&mut self, timeout: Duration, emit: &mut dyn FnMut(Record)) -> Result<(), LoadError> {
         self.buffers.wait(timeout)?;
-        self.buffers.read(emit);
+        self.buffers.read(&mut self.decoder, emit);
         if self.read_at.elapsed() >= MAP_INTERVAL {
             self.read_maps(emit);
         }
@@ -185,12 +192,14 @@ impl EventSource for ObjectSource {
     }
 
     fn finish(&mut self, emit: &mut dyn FnMut(Record)) {
-        self.attached = None;
-        while self.buffers.read(emit) > 0 {}
+        self.ebpf = None;
+        self.attachments.links.clear();
+        while self.buffers.read(&mut self.decoder, emit) > 0 {}
         self.read_maps(emit);
     }
 
     fn take_notices(&mut self) -> Vec<String> {
+        self.notices.append(&mut self.decoder.notices);
         std::mem::take(&mut self.notices)
     }
 }

@@ -56,8 +56,8 @@ pub const KIND: EventKind = EventKind {
 
 /// A network interface of this process's network namespace.
 pub(crate) struct Interface {
-    name: String,
-    index: u32,
+    pub(crate) name: String,
+    pub(crate) index: u32,
     socket: OwnedFd,
 }
 

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_probe::object::{self, ObjectFile};
+use qd_probe::object::{self, ObjectFile, ObjectOptions};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -105,6 +105,20 @@ fn events_and_map_elements_appear_as_hex() {
     one(
         &events,
         json!({"map": "counts", "event": "entry", "key": "01020304", "data": "0300000000000000"}),
+    );
+}
+
+#[test]
+fn an_unknown_hook_is_named() {
+    if !can_trace() {
+        return;
+    }
+    let mut options = ObjectOptions::default();
+    options.hooks.push("idle=qd_missing".parse().unwrap());
+    let error = object::start_with_options(&ObjectFile::read(&fixture("classifier")).unwrap(), &options);
+    assert_eq!(
+        error.err().unwrap().to_string(),
+        "cannot attach program `idle` to `qd_missing`: hook not found"
     );
 }
 

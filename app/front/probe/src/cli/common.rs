@@ -30,7 +30,7 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 use signal_hook::{
-    consts::{SIGINT, SIGTERM},
+    consts::{SIGHUP, SIGINT, SIGTERM},
     iterator::Signals,
 };
 
@@ -234,6 +234,17 @@ impl Run {
             overhead: None,
             cost_reported_at: now,
         })
+    }
+
+    /// Makes SIGHUP stop the probe as SIGTERM does, unless it is ignored, as under nohup.
+    pub(super) fn stop_on_hangup(&self) -> io::Result<()> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        if ignored.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) == 0) {
+            signal_hook::flag::register(SIGHUP, Arc::clone(&self.is_interrupted))?;
+        }
+        Ok(())
     }
 
     /// Reports that the probe is attached, starts the clock of `--duration`, and runs the command if there is one.

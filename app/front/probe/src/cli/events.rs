@@ -3,11 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use qd_command::{Cli, Failure, output};
+use qd_command::{Cli, Failure, ResultExt, output, pane};
 use qd_core::{Clock, HumanDuration, RealClock, Record, TimeContext, filter::FieldType};
 use qd_kit::text_table::TableLayout;
 use qd_os::text::escape_line;
-use qd_probe::{EventField, EventKind, EventSource, Histograms, object, object::ObjectFile, xdp};
+use qd_probe::{
+    EventField, EventKind, EventSource, Histograms,
+    object::{self, Assignment, ObjectFile, ObjectOptions},
+    xdp,
+};
 use qd_probe_loader::{LoadError, Target};
 
 use super::common::{BudgetArgs, CommonArgs, OutputArgs, POLL_INTERVAL, Run, load_failure};
@@ -40,9 +44,16 @@ pub(super) struct ObjectArgs {
     /// List the programs and maps without loading them; needs no privileges
     #[arg(long, conflicts_with_all = ["filter", "view"])]
     list: bool,
-    /// Network interface for the object's XDP program
+    /// Network interface for the object's XDP program, or for its classifier, which then sees received packets
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
+    /// Attach a program to a hook, such as tcp_connect, syscalls/sys_enter_execve, eth0:egress or CGROUP:egress; can be
+    /// repeated (default: the hook in the program's section name)
+    #[arg(long = "attach", value_name = "PROGRAM=HOOK")]
+    hooks: Vec<Assignment>,
+    /// Decode a map's events or values as a type of the object's BTF; can be repeated (default: the declared type)
+    #[arg(long = "type", value_name = "MAP=TYPE")]
+    types: Vec<Assignment>,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -86,14 +97,33 @@ pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
         let settings = [
             ("file", Some(path.display().to_string())),
             ("interface", args.interface.clone()),
+            ("attach", assignments_setting(&args.hooks)?),
+            ("type", assignments_setting(&args.types)?),
         ];
         return args.output.open_pane(cli, object::KIND.name, &settings);
     }
     let mut run = Run::new(&args.output, &object::KIND.schema())?;
-    let source = object::start(&file, args.interface.as_deref()).map_err(load_failure)?;
+    // Before Linux 6.6 a classifier outlives a process that a signal ends.
+    run.stop_on_hangup().context("cannot handle signals")?;
+    let mut options = ObjectOptions::default();
+    options.interface.clone_from(&args.interface);
+    options.hooks.clone_from(&args.hooks);
+    options.types.clone_from(&args.types);
+    let source = object::start_with_options(&file, &options).map_err(load_failure)?;
     run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
     run.notice("the cost of your own object is neither measured nor limited");
     print_events(run, object::KIND, source)
+}
+
+/// Returns the value of a pane option, in which spaces separate the assignments.
+fn assignments_setting(assignments: &[Assignment]) -> Result<Option<String>, Failure> {
+    let words: Vec<_> = assignments.iter().map(Assignment::to_string).collect();
+    match words.iter().find(|word| word.contains(char::is_whitespace)) {
+        Some(word) => Err(Failure::failed(format!(
+            "cannot open a pane: `{word}` contains a space; add --headless"
+        ))),
+        None => Ok(pane::list_setting(&words, " ")),
+    }
 }
 
 fn list(file: &ObjectFile, is_json: bool) -> Result<(), Failure> {

@@ -36,7 +36,7 @@ enum ProbeCommand {
     Http(http::HttpArgs),
     /// Log the packets that a network interface receives
     Xdp(events::XdpArgs),
-    /// List or attach your own eBPF object, and print its maps and events as hex
+    /// List or attach your own eBPF object, and print its maps, events and aya-log messages
     Object(events::ObjectArgs),
 }
 

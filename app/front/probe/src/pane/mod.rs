@@ -30,6 +30,7 @@ const fn probe_field(names: &'static [&'static str], help: &'static str) -> Fiel
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("probe", "an eBPF probe: events, HTTP requests or a CPU profile", open);
     kind.options = Some(&[
+        "attach",
         "budget",
         "cgroup",
         "file",
@@ -41,6 +42,7 @@ pub(crate) const KIND: PaneKind = {
         "protocol",
         "started",
         "tls",
+        "type",
         "uid",
     ]);
     kind.templates = &[

@@ -50,16 +50,23 @@ fn arguments(spec: &PaneSpec, kind: EventKind) -> Result<Vec<String>, Refused> {
     let required =
         |key| option(spec, key).ok_or_else(|| Refused(format!("the {} probe needs the `{key}` option", kind.name)));
     let (options, operand) = match kind.name {
-        name if name == xdp::KIND.name => (budget_argument(spec)?, required("interface")?.to_owned()),
+        name if name == xdp::KIND.name => (
+            Vec::from_iter(budget_argument(spec)?),
+            required("interface")?.to_owned(),
+        ),
         name if name == object::KIND.name => {
             if option(spec, "budget").is_some() {
                 return Err(Refused(
                     "the `budget` option is unsupported for your own object".to_owned(),
                 ));
             }
-            let interface = option(spec, "interface").map(|name| format!("--interface={name}"));
+            let mut options = Vec::from_iter(option(spec, "interface").map(|name| format!("--interface={name}")));
+            for key in ["attach", "type"] {
+                let assignments = option(spec, key).unwrap_or_default().split_whitespace();
+                options.extend(assignments.map(|assignment| format!("--{key}={assignment}")));
+            }
             let file = base_dir(spec).join(qd_os::path::expand(required("file")?));
-            (interface, file.display().to_string())
+            (options, file.display().to_string())
         }
         _ => return Ok(Vec::from_iter(budget_argument(spec)?)),
     };
