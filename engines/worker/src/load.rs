@@ -13,6 +13,7 @@ use crate::{
     project::has_extension,
     services::{SelfService, version_metadata},
     source_map::BUNDLE_NAME,
+    triggers::ScheduledHandler,
     watch::{Inputs, SETTLE_TIME},
 };
 
@@ -54,6 +55,13 @@ pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
         let (project, mut handler) = match read {
             Ok((project, parts)) => {
                 let handler = parts.and_then(|parts| assemble(&project, parts, console, &mut inputs));
+                let handler = handler.map(|worker| -> Arc<dyn Handler> {
+                    Arc::new(ScheduledHandler {
+                        worker,
+                        console: Arc::clone(console),
+                        serves_test_paths: settings.serves_scheduled,
+                    })
+                });
                 (Some(project), handler)
             }
             Err(error) => {
@@ -127,7 +135,7 @@ fn assemble(
         }
     }
     for service in &project.config.services {
-        services.push((service.binding.to_string(), service.to_binding(&own)));
+        services.push((service.binding.to_string(), service.to_binding(project.name(), &own)));
     }
     let worker = start(project, script, services, console, inputs)?;
     let handler: Arc<dyn Handler> = match assets {
@@ -259,6 +267,9 @@ fn bindings(project: &Project) -> Vec<(String, Binding)> {
     }
     if let Some(version) = &project.config.version_metadata {
         bindings.push((version.binding.to_string(), Binding::Json(version_metadata())));
+    }
+    for database in &project.hyperdrives {
+        bindings.push((database.binding.clone(), Binding::Hyperdrive(database.fields.clone())));
     }
     for namespace in &project.config.kv_namespaces {
         let (dir, id) = (project.state_dir.clone(), namespace.local_id().to_owned());

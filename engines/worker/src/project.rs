@@ -10,7 +10,9 @@ use std::{
 use qd_worker_model::Limits;
 use qd_worker_storage::{self as storage, Database, KvNamespace};
 
-use crate::{LoadError, Settings, deploy, dotenv, watch::Inputs, wrangler};
+use crate::{
+    LoadError, ServiceBinding, Settings, Trigger, deploy, dotenv, hyperdrive::Hyperdrive, watch::Inputs, wrangler,
+};
 
 /// The names of wrangler files, in wrangler's order of precedence.
 const CONFIG_NAMES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
@@ -31,6 +33,7 @@ pub struct Project {
     /// Settings that are ignored or likely mistakes, each with its position.
     pub warnings: Vec<String>,
     pub(crate) config: wrangler::Config,
+    pub(crate) hyperdrives: Vec<Hyperdrive>,
     pub(crate) assets_dir: Option<PathBuf>,
     pub(crate) limits: Limits,
     /// The values to redact, longest first. They include the escaped forms and single lines of each secret.
@@ -113,7 +116,7 @@ impl Project {
         let env = settings.env.as_deref().filter(|env| !env.is_empty());
         let mut config = config_file
             .as_ref()
-            .map_or(Ok(Default::default()), |file| wrangler::read(file, env))?;
+            .map_or(Ok(Default::default()), |file| wrangler::read(file, env, settings))?;
         // The paths in a file are relative to it.
         let base = config_file.as_deref().and_then(Path::parent).unwrap_or(&dir).to_owned();
         let is_generated = base != root;
@@ -155,6 +158,13 @@ impl Project {
         }
         let mut warnings = std::mem::take(&mut config.warnings);
         let mut secrets = dotenv::read(&root, env, inputs, &mut warnings)?;
+        let mut hyperdrives = Vec::new();
+        for database in &config.hyperdrive {
+            match database.resolve(settings, &secrets) {
+                Ok(database) => hyperdrives.push(database),
+                Err(error) => config.refusals.push(error),
+            }
+        }
         if let Some(wrangler::SecretsConfig { required }) = &config.secrets {
             secrets.retain(|name, _| required.contains(name) || config.vars.contains_key(name));
             let missing = required
@@ -191,7 +201,8 @@ impl Project {
             .cpu_ms
             .map(|millis| Duration::from_millis(millis.get().into()));
         let mut redacted = Vec::new();
-        for secret in secrets.into_values() {
+        let passwords = hyperdrives.iter().flat_map(|database| database.secrets.clone());
+        for secret in secrets.into_values().chain(passwords) {
             let json = serde_json::Value::from(secret.as_str()).to_string();
             redacted.extend(secret.lines().chain([json.trim_matches('"')]).map(str::to_owned));
         }
@@ -207,10 +218,26 @@ impl Project {
                 memory: settings.memory_limit.unwrap_or(Limits::default().memory),
             },
             secrets: redacted,
+            hyperdrives,
             root,
             warnings,
             config,
         })
+    }
+
+    /// Returns the name by which service bindings refer to the Worker.
+    pub fn name(&self) -> Option<&str> {
+        self.config.name.as_deref()
+    }
+
+    /// Returns the bindings to other Workers.
+    pub fn services(&self) -> Vec<ServiceBinding> {
+        self.config.service_bindings()
+    }
+
+    /// Returns the valid cron triggers.
+    pub fn triggers(&self) -> &[Trigger] {
+        &self.config.crons
     }
 
     /// Returns `dev.ip` and `dev.port`.
@@ -231,7 +258,9 @@ impl Project {
             .map(|service| (service.binding.as_str(), "service"));
         let version = self.config.version_metadata.iter();
         let version = version.map(|version| (version.binding.as_str(), "version_metadata"));
-        let vars = vars.chain(assets).chain(services).chain(version);
+        let hyperdrives = self.config.hyperdrive.iter();
+        let hyperdrives = hyperdrives.map(|database| (database.binding.as_str(), "hyperdrive"));
+        let vars = vars.chain(assets).chain(services).chain(version).chain(hyperdrives);
         let objects = self.config.objects.bindings.iter();
         let objects = objects.map(|object| (object.name.as_str(), "durable_object"));
         vars.chain(namespaces).chain(databases).chain(objects).collect()

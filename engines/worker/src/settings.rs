@@ -18,6 +18,10 @@ pub struct Settings {
     pub memory_limit: Option<usize>,
     /// The directory for KV and D1 data (default: `.qd/state` beside the wrangler file).
     pub state_dir: Option<PathBuf>,
+    /// Whether the user has turned the cron triggers on (default: false). The host fires them.
+    pub fires_triggers: bool,
+    /// Whether a request for `/cdn-cgi/handler/scheduled` runs the `scheduled` handler (default: false).
+    pub serves_scheduled: bool,
 }
 
 impl Settings {
@@ -30,6 +34,8 @@ impl Settings {
             cpu_limit: None,
             memory_limit: None,
             state_dir: None,
+            fires_triggers: false,
+            serves_scheduled: false,
         }
     }
 }

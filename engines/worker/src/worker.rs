@@ -12,10 +12,12 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use qd_worker_model::{Console, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response};
+use qd_worker_model::{
+    Console, Event, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response,
+};
 use tokio::sync::watch;
 
-use crate::{LoadError, Settings, error::relative_paths, load};
+use crate::{LoadError, ServiceBinding, Settings, Trigger, error::relative_paths, load};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The files in `node_modules` are checked in one of this many polls.
@@ -77,7 +79,18 @@ pub struct Status {
 struct Active {
     status: Status,
     handler: Option<Arc<dyn Handler>>,
+    links: Links,
 }
+
+/// The parts of the serving version's configuration that the host applies.
+#[derive(Default, Clone)]
+struct Links {
+    name: Option<String>,
+    services: Vec<ServiceBinding>,
+    triggers: Vec<Trigger>,
+}
+
+type Reply = BoxFuture<'static, Result<Response, HandlerError>>;
 
 /// The host's instructions for Durable Objects, which apply to each version in turn.
 #[derive(Default)]
@@ -160,6 +173,21 @@ impl Worker {
         &self.settings
     }
 
+    /// Returns the `name` in the wrangler file, once that has been read.
+    pub fn name(&self) -> Option<String> {
+        self.active.borrow().links.name.clone()
+    }
+
+    /// Returns the serving version's bindings to other Workers.
+    pub fn services(&self) -> Vec<ServiceBinding> {
+        self.active.borrow().links.services.clone()
+    }
+
+    /// Returns the serving version's cron triggers, whether or not they are turned on.
+    pub fn triggers(&self) -> Vec<Trigger> {
+        self.active.borrow().links.triggers.clone()
+    }
+
     /// Starts a load now, even if the files are unchanged.
     pub fn reload(&self) {
         let _ = self.reload.try_send(());
@@ -179,21 +207,29 @@ impl Handler for Worker {
         activation.apply(&self.active.borrow());
     }
 
-    fn fetch(
-        &self,
-        request: Request,
-        outbound: Arc<dyn Outbound>,
-    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+    fn fetch(&self, request: Request, outbound: Arc<dyn Outbound>) -> Reply {
+        self.call(|handler| handler.fetch(request, outbound))
+    }
+
+    fn invoke(&self, event: Event, outbound: Arc<dyn Outbound>) -> Reply {
+        self.call(|handler| handler.invoke(event, outbound))
+    }
+}
+
+impl Worker {
+    /// Calls the serving version, after the first load if that is still in progress.
+    fn call(&self, start: impl FnOnce(&dyn Handler) -> Reply + Send + 'static) -> Reply {
         self.counters.requests.fetch_add(1, Relaxed);
         let handler = self.active.borrow().handler.clone();
         let response = match handler {
-            Some(handler) => handler.fetch(request, outbound),
+            Some(handler) => start(&*handler),
             None => {
                 let mut active = self.active.clone();
                 Box::pin(async move {
                     let loaded = active.wait_for(|active| active.status.state != State::Loading);
                     let handler = loaded.await.ok().and_then(|active| active.handler.clone());
-                    handler.ok_or(HandlerError::Unavailable)?.fetch(request, outbound).await
+                    let response = start(&*handler.ok_or(HandlerError::Unavailable)?);
+                    response.await
                 })
             }
         };
@@ -259,14 +295,18 @@ impl Loader {
                 message,
             })
         };
-        let (mut status, mut handler) = {
+        let (mut status, mut handler, mut links) = {
             let active = self.active.borrow();
-            (active.status.clone(), active.handler.clone())
+            (active.status.clone(), active.handler.clone(), active.links.clone())
         };
         let mut name = String::new();
         if let Some(mut project) = project {
             if result.is_ok() {
                 project.check_state(&self.settings);
+                (links.services, links.triggers) = (project.services(), project.triggers().to_vec());
+            }
+            if result.is_ok() || handler.is_none() {
+                links.name = project.name().map(str::to_owned);
             }
             let new = project
                 .warnings
@@ -289,7 +329,7 @@ impl Loader {
                 };
                 let message = format!("{verb} {name} (version {})", status.version);
                 // A request that follows the message must reach the new code.
-                let (active, activation) = (Active { status, handler }, self.activation.lock());
+                let (active, activation) = (Active { status, handler, links }, self.activation.lock());
                 activation.apply(&active);
                 // A request in flight may keep the old handler alive.
                 if let Some(old) = self.active.send_replace(active).handler {
@@ -309,7 +349,7 @@ impl Loader {
                 };
                 log(LogLevel::Error, format!("{outcome}: {error}"));
                 (status.state, status.error) = (state, Some(error));
-                self.active.send_replace(Active { status, handler });
+                self.active.send_replace(Active { status, handler, links });
             }
         }
     }

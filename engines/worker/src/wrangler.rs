@@ -6,11 +6,13 @@ use qd_tree::{ConfigError, FileId, Format, Key, Node, NodeValue, Span, Spanned};
 use serde::Deserialize;
 
 use crate::{
-    LoadError, Position,
+    LoadError, Position, Settings, Trigger,
     assets::AssetsConfig,
     durable::{self, Objects},
+    hyperdrive::HyperdriveConfig,
     project::read_text,
     services::{ServiceConfig, VersionMetadataConfig},
+    unapplied,
 };
 
 /// Keys that an environment takes from the top level unless it sets them.
@@ -18,17 +20,20 @@ const INHERITED: &str = "main tsconfig jsx_factory jsx_fragment rules limits bui
     compatibility_flags triggers assets site wasm_modules text_blobs data_blobs pages_build_output_dir logfwdr \
     find_additional_modules exports access cache compatibility_date migrations";
 /// Supported keys that each environment has to repeat.
-const NOT_INHERITED: &str = "services version_metadata durable_objects vars define secrets kv_namespaces d1_databases";
+const NOT_INHERITED: &str = "services version_metadata durable_objects vars define secrets kv_namespaces d1_databases \
+    hyperdrive";
 /// Keys that only affect deployment or wrangler itself.
-const DEPLOYMENT: &str = "$schema name account_id zone_id workers_dev preview_urls previews route \
+pub(crate) const DEPLOYMENT: &str = "account_id zone_id workers_dev preview_urls previews route \
     routes observability logpush upload_source_maps placement minify send_metrics keep_vars usage_model type \
     compliance_region tail_consumers streaming_tail_consumers base_dir preserve_file_names legacy_env \
-    first_party_worker python_modules addresses dependencies_instrumentation env configPath userConfigPath \
-    topLevelName definedEnvironments targetEnvironment";
+    first_party_worker python_modules addresses dependencies_instrumentation";
+/// Keys that describe the file itself.
+const METADATA: &str = "$schema name env configPath userConfigPath topLevelName definedEnvironments targetEnvironment";
 /// Keys that would change behaviour, but without which a Worker can still run.
-const NOT_APPLIED: &str = "triggers find_additional_modules exports access cache node_compat";
+const NOT_APPLIED: &str = "find_additional_modules exports access cache node_compat analytics otlp k2 realtimekit \
+    oidc_tokens federated_credentials";
 /// Keys that configure unsupported bindings or kinds of projects.
-const UNSUPPORTED: &str = "r2_buckets queues workflows vectorize hyperdrive ai ai_search \
+const UNSUPPORTED: &str = "r2_buckets queues workflows vectorize ai ai_search \
     ai_search_namespaces agent_memory websearch browser images media stream analytics_engine_datasets send_email \
     mtls_certificates dispatch_namespaces pipelines secrets_store_secrets ratelimits worker_loaders vpc_services \
     vpc_networks containers cloudchamber connect artifacts flagship logfwdr unsafe site \
@@ -67,6 +72,10 @@ pub(crate) struct Config {
     pub(crate) assets: Option<AssetsConfig>,
     pub(crate) services: Vec<ServiceConfig>,
     pub(crate) version_metadata: Option<VersionMetadataConfig>,
+    pub(crate) hyperdrive: Vec<HyperdriveConfig>,
+    /// The valid entries of `triggers.crons`.
+    #[serde(skip)]
+    pub(crate) crons: Vec<Trigger>,
     #[serde(skip)]
     pub(crate) assets_position: Option<Position>,
     #[serde(skip)]
@@ -138,7 +147,7 @@ pub(crate) struct Rule {
 }
 
 /// Reads a wrangler file and selects an environment.
-pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> {
+pub(crate) fn read(path: &Path, env: Option<&str>, settings: &Settings) -> Result<Config, LoadError> {
     let text = read_text(path)?;
     let at = |span: Option<Span>, message: String| {
         let position = span.map(|span| Position::from_offset(path, &text, span.start as usize));
@@ -158,7 +167,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
     })?;
     let mut warnings = Vec::new();
     let mut entries = select(&root, env, &mut warnings).map_err(convert)?;
-    entries.retain(|(key, value)| !has_word("assets version_metadata", &key.name) || !is_empty(value));
+    entries.retain(|(key, value)| !has_word("assets version_metadata hyperdrive", &key.name) || !is_empty(value));
     let assets_key = entries.iter().find(|(key, _)| key.name == "assets");
     let assets_span = assets_key.and_then(|(key, _)| key.span);
     let mut refusals = Vec::new();
@@ -180,11 +189,11 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             refusals.push(at(key.span, message));
         } else if has_word(NOT_APPLIED, name) && !(name == "exports" && durable::is_only_objects(value)) {
             warnings.push((key.span, format!("`{name}` is unsupported and has no effect")));
-        } else if ![INHERITED, NOT_INHERITED, DEPLOYMENT]
+        } else if ![INHERITED, NOT_INHERITED, DEPLOYMENT, METADATA]
             .iter()
             .any(|list| has_word(list, name))
         {
-            let known = [INHERITED, NOT_INHERITED, DEPLOYMENT, UNSUPPORTED].join(" ");
+            let known = [INHERITED, NOT_INHERITED, DEPLOYMENT, METADATA, NOT_APPLIED, UNSUPPORTED].join(" ");
             let suggestion = qd_tree::nearest(name, known.split(' '));
             let warning = ConfigError::new(format!("unknown key `{name}` is ignored")).suggest(suggestion);
             warnings.push((key.span, warning.to_string()));
@@ -219,15 +228,20 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             }
         }
     }
-    let mut services = Vec::new();
-    config.check_services(&mut services);
-    refusals.extend(services.into_iter().map(|(span, message)| at(span, message)));
+    let mut invalid = Vec::new();
+    config.check_services(&mut invalid);
+    config.parse_triggers(&selected, settings, &mut warnings, &mut invalid);
+    refusals.extend(invalid.into_iter().map(|(span, message)| at(span, message)));
+    for database in &mut config.hyperdrive {
+        database.position = at(database.binding.span, String::new()).position;
+    }
     if config.assets.as_ref().is_some_and(|assets| assets.directory.is_none()) {
         let message = "`assets` has no `directory`: add it, or build the project first if it uses Vite";
         refusals.push(at(assets_span, message.to_owned()));
     }
     config.assets_position = at(assets_span, String::new()).position;
     config.add_warnings(&mut warnings);
+    unapplied::report(&selected, &mut warnings);
     let warnings = warnings.into_iter().take(qd_tree::MAX_ERRORS);
     config.warnings = warnings.map(|(span, text)| at(span, text).to_string()).collect();
     config.refusals = refusals;
@@ -256,7 +270,9 @@ impl Config {
         let stores = self.stores().map(|store| &store.binding).chain(objects);
         let services = self.services.iter().map(|service| &service.binding);
         let version = self.version_metadata.iter().map(|version| &version.binding);
-        stores.chain(self.assets_binding()).chain(services).chain(version)
+        let databases = self.hyperdrive.iter().map(|database| &database.binding);
+        let names = stores.chain(self.assets_binding()).chain(services).chain(version);
+        names.chain(databases)
     }
 
     /// Reports the values of supported keys that are not applied.
@@ -318,7 +334,7 @@ fn select(root: &Node, env: Option<&str>, warnings: &mut Warnings) -> Result<Vec
     };
     let mut selected = entries(environment)?;
     for (key, value) in top.into_iter().filter(|(key, _)| environment.get(&key.name).is_none()) {
-        if has_word(INHERITED, &key.name) {
+        if has_word(INHERITED, &key.name) || has_word(DEPLOYMENT, &key.name) {
             selected.push((key, value));
         } else if let Some(worker) = value.as_str().filter(|_| key.name == "name") {
             selected.push((key, Node::new(NodeValue::String(format!("{worker}-{name}")))));
@@ -334,7 +350,7 @@ pub(crate) fn has_word(list: &str, word: &str) -> bool {
 }
 
 /// Returns whether a value configures nothing, like `durable_objects = { bindings = [] }`.
-fn is_empty(node: &Node) -> bool {
+pub(crate) fn is_empty(node: &Node) -> bool {
     match &node.value {
         NodeValue::Null | NodeValue::Bool(false) => true,
         NodeValue::Array(items) => items.is_empty(),

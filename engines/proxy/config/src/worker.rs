@@ -30,10 +30,12 @@ pub struct Worker {
     pub vars: BTreeMap<String, String>,
     /// Resource limits.
     pub limits: WorkerLimits,
-    /// The private destinations that `fetch` may reach.
+    /// The private destinations that `fetch` and sockets may reach.
     pub allow_fetch: Vec<FetchRule>,
     /// The cluster that receives a `fetch` of the request's own origin.
     pub origin: Option<String>,
+    /// Whether the project's cron triggers fire; default: false.
+    pub cron: bool,
 }
 
 impl Worker {
@@ -47,6 +49,7 @@ impl Worker {
             limits: WorkerLimits::default(),
             allow_fetch: Vec::new(),
             origin: None,
+            cron: false,
         }
     }
 }
@@ -145,6 +148,8 @@ struct Entry {
     allow_fetch: Vec<FetchRule>,
     #[serde(default)]
     origin: Option<Spanned<String>>,
+    #[serde(default)]
+    cron: bool,
 }
 
 /// The entries of `workers`, between their removal from the tree and their return as clusters.
@@ -201,6 +206,7 @@ impl WorkerEntries {
                 limits: entry.limits.value,
                 allow_fetch: entry.allow_fetch,
                 origin: entry.origin.as_ref().map(|origin| origin.value.clone()),
+                cron: entry.cron,
             };
             let address = Spanned {
                 value: Address::Worker(Arc::new(worker)),

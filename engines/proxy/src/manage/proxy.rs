@@ -121,6 +121,9 @@ fn work(shared: Arc<Shared>, worker: usize, mut commands: mpsc::UnboundedReceive
     };
     if worker == 0 {
         let _ = shared.first_runtime.set(runtime.handle().clone());
+        if cfg!(feature = "worker") {
+            runtime.spawn(crate::workers::keep_time(Arc::downgrade(&shared)));
+        }
     }
     let reply = runtime.block_on(async move {
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);

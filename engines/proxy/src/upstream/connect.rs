@@ -80,7 +80,7 @@ async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 }
 
 /// Opens a socket. Also returns the endpoint's address generation.
-async fn dial(cluster: &Cluster, endpoint: &Arc<Endpoint>, worker: usize) -> Result<(Io, u32), Fault> {
+pub(crate) async fn dial(cluster: &Cluster, endpoint: &Arc<Endpoint>, worker: usize) -> Result<(Io, u32), Fault> {
     let failed = |e: io::Error| Fault::Connect(Arc::clone(&endpoint.name), e.kind());
     match &endpoint.address {
         Address::Tcp(host, port) => {

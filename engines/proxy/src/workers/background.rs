@@ -1,9 +1,9 @@
-//! The outbound requests of Durable Objects, which belong to no client's request.
+//! The outbound requests of Durable Objects and cron triggers, which belong to no client's request.
 
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
-use qd_worker_model::{NetworkError, Outbound, Request, Response};
+use qd_worker_model::{Callee, Connecting, NetworkError, Outbound, Request, Response};
 
 use super::{Backend, fetch::Fetcher};
 
@@ -38,5 +38,15 @@ impl Outbound for BackgroundFetcher {
     fn open_websocket(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
         let this = self.clone();
         Box::pin(async move { this.fetcher().await?.open_websocket(request).await })
+    }
+
+    fn connect(&self, address: &str) -> Connecting {
+        let (this, address) = (self.clone(), address.to_owned());
+        Box::pin(async move { this.fetcher().await?.open_socket(&address).await })
+    }
+
+    fn find_service(&self, name: &str) -> BoxFuture<'static, Result<Callee, NetworkError>> {
+        let (this, name) = (self.clone(), name.to_owned());
+        Box::pin(async move { this.fetcher().await?.callee(&name) })
     }
 }

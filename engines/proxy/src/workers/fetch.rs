@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use qd_proxy_wire::{
     Authority, Decoder, Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version, body, head::is_method, rules,
 };
-use qd_worker_model::{Body, Headers, NetworkError, Outbound, Request, Response, Upgrade};
+use qd_worker_model::{Body, Callee, Connecting, Headers, NetworkError, Outbound, Request, Response, Upgrade};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
@@ -37,7 +37,7 @@ use crate::{
     request::{answer, forward, inject::DeferredFaults, retries::attempts},
     state::context::{ConnCx, ConnTimes, HopOptions, RequestScratch, RequestSummary},
     state::shared::{Shared, Slot},
-    state::{conns::Conns, route_state::RouteState},
+    state::{cluster::Cluster, conns::Conns, route_state::RouteState},
     upstream::peers::Down,
 };
 
@@ -144,6 +144,14 @@ impl Outbound for Fetcher {
 
     fn take_upgrade(&self) -> Option<Upgrade> {
         self.upgrade.as_ref()?.lock().take()
+    }
+
+    fn connect(&self, address: &str) -> Connecting {
+        self.open_socket(address)
+    }
+
+    fn find_service(&self, name: &str) -> BoxFuture<'static, Result<Callee, NetworkError>> {
+        Box::pin(std::future::ready(self.callee(name)))
     }
 }
 
@@ -301,24 +309,35 @@ impl Fetcher {
         })
     }
 
-    /// Returns a route to a host. Its connections are shared only between Workers with the same `allowFetch`.
     async fn direct_route(&self, cx: &ConnCx, to: &Origin) -> Result<RouteState, Fault> {
-        let (shared, rules) = (&cx.shared, &self.backend.spec.config.allow_fetch);
-        let config = match to.is_tls {
+        let cluster = self.direct_cluster(&cx.shared, &to.host, to.port, to.is_tls).await?;
+        Ok(RouteState::direct(cluster, &cx.slot.unrouted, &cx.shared.clock))
+    }
+
+    /// Returns the cluster of a host. Its connections are shared only between Workers with the same `allowFetch`.
+    pub(super) async fn direct_cluster(
+        &self,
+        shared: &Shared,
+        host: &str,
+        port: u16,
+        is_tls: bool,
+    ) -> Result<Arc<Cluster>, Fault> {
+        let rules = &self.backend.spec.config.allow_fetch;
+        let config = match is_tls {
             true => Some(shared.session.workers.tls_config().await?),
             false => None,
         };
-        let tls = config.map(|config| move || Connector::of(&to.host, Arc::clone(&config)));
+        let tls = config.map(|config| move || Connector::of(host, Arc::clone(&config)));
         let mut hasher = DefaultHasher::new();
-        (rules, to.is_tls).hash(&mut hasher);
-        let key = format!("{}:{} fetch {:x}", to.host, to.port, hasher.finish());
+        (rules, is_tls).hash(&mut hasher);
+        let key = format!("{host}:{port} fetch {:x}", hasher.finish());
         let tls = tls.as_ref().map(|tls| tls as &dyn Fn() -> Connector);
-        let cluster = shared.named(key, (&to.host, to.port), UpstreamProtocol::Http1, tls);
-        let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(to.host.as_str())))?;
+        let cluster = shared.named(key, (host, port), UpstreamProtocol::Http1, tls);
+        let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(host)))?;
         for member in &cluster.members {
             member.endpoint.fetch_rules.get_or_init(|| rules.clone());
         }
-        Ok(RouteState::direct(cluster, &cx.slot.unrouted, &shared.clock))
+        Ok(cluster)
     }
 
     /// Forwards the request and publishes its flow. The statistics of routes and totals count only clients' requests.

@@ -110,6 +110,7 @@ impl RouteHandler {
             origin: Some(OriginRoute::from_route(original)),
             state_dir: None,
             role: Role::Handler,
+            serves_scheduled: false,
         };
         plan.clusters.push(spec.into_cluster());
     }

@@ -21,7 +21,7 @@ pub struct WorkerEvent {
     pub time: Timestamp,
     /// The Worker's name.
     pub worker: Arc<str>,
-    /// `console`, `exception`, `limit`, `load`, or `dropped` for a reader that fell behind.
+    /// `console`, `exception`, `limit`, `load`, `cron`, or `dropped` for a reader that fell behind.
     pub event: &'static str,
     /// The severity.
     pub severity: Severity,
@@ -47,6 +47,7 @@ impl WorkerEvent {
                 LogKind::Exception => "exception",
                 LogKind::Limit => "limit",
                 LogKind::Load => "load",
+                LogKind::Cron => "cron",
                 _ => "console",
             },
             severity: match entry.level {

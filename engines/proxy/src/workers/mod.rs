@@ -27,6 +27,7 @@ mod allow;
 mod background;
 mod client;
 mod codec;
+mod cron;
 mod dev;
 mod fetch;
 mod handlers;
@@ -35,6 +36,8 @@ mod log;
 mod registry;
 #[cfg_attr(not(feature = "worker"), path = "unsupported.rs")]
 mod script;
+mod services;
+mod socket;
 mod spec;
 mod subrequests;
 mod websocket;
@@ -42,7 +45,8 @@ mod websocket;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use allow::admit;
-pub use dev::{DevError, dev_plan};
+pub(crate) use cron::keep_time;
+pub use dev::{DEV_WORKER, DevError, dev_plan};
 pub use fetch::FETCH_ROUTE_PREFIX;
 pub use handlers::{HandlerError, RouteHandler};
 pub(crate) use inbound::WorkerIo;
@@ -50,7 +54,7 @@ pub use log::{LogReader, WorkerEvent};
 pub use registry::Workers;
 pub(crate) use registry::{Backend, Prepared};
 pub(crate) use spec::without_handler;
-pub use spec::{WorkerError, WorkerSpec, WorkerView, check};
+pub use spec::{WorkerError, WorkerSpec, WorkerView, check, check_services};
 pub(crate) use subrequests::{SubrequestEvent, Subrequests};
 
 /// An HTTP/1 stream whose other end is a Worker.

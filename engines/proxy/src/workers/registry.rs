@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_proxy_wire::Authority;
 use qd_worker_model::{Console, LogEntry, LogKind, LogLevel};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::{
@@ -21,6 +21,8 @@ use super::{
     handlers,
     log::Log,
     script::Script,
+    services::check_bindings,
+    socket::MAX_SOCKETS,
     spec::{Role, specs},
 };
 use crate::{
@@ -40,6 +42,8 @@ pub(super) struct Running {
     pub(super) script: Script,
     /// Notifies the open WebSockets when the Worker is replaced or the proxy stops.
     pub(super) stopping: watch::Sender<()>,
+    /// Has a permit for each socket that the Worker may still open.
+    pub(super) sockets: Arc<Semaphore>,
     console: Console,
     last_error: Arc<Mutex<Option<Arc<WorkerEvent>>>>,
 }
@@ -148,6 +152,17 @@ impl Workers {
         named.for_each(|backend| backend.running.script.reload());
     }
 
+    pub(super) fn backend(&self, name: &str) -> Option<Arc<Backend>> {
+        let backends = self.0.backends.lock();
+        backends.iter().find(|backend| backend.spec.name() == name).cloned()
+    }
+
+    /// Returns the Workers of a proxy, which are none once its successor has started.
+    pub(super) fn backends_of(&self, shared: &Arc<Shared>) -> Vec<Arc<Backend>> {
+        let is_own = |backend: &&Arc<Backend>| std::ptr::eq(backend.shared.as_ptr(), Arc::as_ptr(shared));
+        self.0.backends.lock().iter().filter(is_own).cloned().collect()
+    }
+
     /// Returns whether the plan is that of `qd worker dev`, which adds no forwarding headers.
     pub(crate) fn is_dev(&self) -> bool {
         self.0.is_dev.load(Ordering::Relaxed)
@@ -216,6 +231,20 @@ impl Workers {
                 std::thread::sleep(LOAD_POLL_INTERVAL);
             }
         }
+        // A running Worker can gain a binding by reloading its files, which must not block other changes of the plan.
+        let is_kept = |running: &Arc<Running>| before.iter().any(|old| Arc::ptr_eq(&old.running, running));
+        let is_configured = |spec: &WorkerSpec| spec.role == Role::Configured;
+        let kept = prepared
+            .iter()
+            .filter(|(spec, running)| is_configured(spec) && is_kept(running))
+            .count();
+        let is_unchanged = kept == specs(plan).filter(|spec| is_configured(spec)).count()
+            && kept == before.iter().filter(|old| is_configured(&old.spec)).count();
+        if !is_unchanged {
+            let configured = specs(plan).filter(|spec| is_configured(spec));
+            let names = configured.filter_map(|spec| Some((&**spec, prepared.get(spec)?.script.service_names())));
+            check_bindings(&Vec::from_iter(names))?;
+        }
         Ok(Prepared(prepared))
     }
 
@@ -238,6 +267,7 @@ impl Workers {
         Ok(Running {
             script: Script::start(spec, Arc::clone(&console))?,
             stopping: watch::Sender::new(()),
+            sockets: Arc::new(Semaphore::new(MAX_SOCKETS)),
             console,
             last_error,
         })

@@ -11,7 +11,7 @@ use qd_proxy_config as config;
 use qd_proxy_content::escape;
 use qd_proxy_policy::BreakerConfig;
 
-use super::{WorkerEvent, script::Script};
+use super::{WorkerEvent, script::Script, services::check_bindings};
 use crate::plan::{Action, Address, Backend, Cluster, Plan, Retry, Route};
 
 /// A Worker as an endpoint of a plan.
@@ -21,6 +21,8 @@ pub struct WorkerSpec {
     pub(super) origin: Option<OriginRoute>,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) role: Role,
+    /// Whether a request can run the `scheduled` handler.
+    pub(super) serves_scheduled: bool,
 }
 
 /// The parts of a route that apply to a `fetch` of the request's own origin.
@@ -80,7 +82,7 @@ pub(super) fn backends(action: &mut Action) -> Option<&mut Vec<Backend>> {
 pub(super) enum Role {
     /// An entry of `workers`.
     Configured,
-    /// The Worker of `qd worker dev`.
+    /// A Worker of `qd worker dev`.
     Dev,
     /// A route's handler.
     Handler,
@@ -105,6 +107,7 @@ impl WorkerSpec {
                 .map(|name| OriginRoute::from_route(Route::to(name))),
             state_dir: None,
             role: Role::Configured,
+            serves_scheduled: false,
         }
     }
 
@@ -137,11 +140,22 @@ pub(super) fn specs(plan: &Plan) -> impl Iterator<Item = &Arc<WorkerSpec>> {
 /// Loads every Worker of a plan without serving it, and returns the warnings. Blocks the thread.
 pub fn check(plan: &Plan) -> Result<Vec<String>, WorkerError> {
     let mut warnings = Vec::new();
+    let mut workers = Vec::new();
     for spec in specs(plan) {
         let named = |warning: String| format!("Worker `{}`: {}", spec.name(), escape(&warning));
-        warnings.extend(Script::check(spec)?.into_iter().map(named));
+        let (own_warnings, names) = Script::check(spec)?;
+        warnings.extend(own_warnings.into_iter().map(named));
+        workers.push((&**spec, names));
     }
+    check_bindings(&workers)?;
     Ok(warnings)
+}
+
+/// Reads the wrangler files of a plan's Workers, and fails if one has a binding to a Worker that the plan lacks.
+pub fn check_services(plan: &Plan) -> Result<(), WorkerError> {
+    let read = |spec| Ok((spec, Script::read_service_names(spec)?));
+    let workers: Result<Vec<_>, WorkerError> = specs(plan).map(Arc::as_ref).map(read).collect();
+    check_bindings(&workers?)
 }
 
 /// The reason that a Worker cannot be loaded.
@@ -189,4 +203,8 @@ pub struct WorkerView {
     pub overruns: u64,
     /// Times that it was reloaded.
     pub reloads: u64,
+    /// The expressions of its cron triggers.
+    pub triggers: Vec<String>,
+    /// Whether those fire.
+    pub fires_triggers: bool,
 }

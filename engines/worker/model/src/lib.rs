@@ -3,10 +3,15 @@
 //! A runtime implements [`Handler`]. Its host supplies a [`Console`] when it starts, and an [`Outbound`] with each
 //! request. Futures and streams of this crate may be polled on any thread.
 
+mod event;
+mod socket;
+
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+pub use event::{Callee, Entrypoint, Event, RpcChannel, RpcMessage};
 use futures::{future::BoxFuture, stream::BoxStream};
+pub use socket::{Connecting, Socket};
 
 /// Header fields in their original order. A repeated name, such as `Set-Cookie`, has several entries.
 pub type Headers = Vec<(Bytes, Bytes)>;
@@ -85,6 +90,9 @@ pub enum HandlerError {
     /// It is stopped or restarting, or has too many requests.
     #[error("worker unavailable")]
     Unavailable,
+    /// It has no code for this kind of [`Event`], because it is a component or a static site.
+    #[error("worker handles only plain requests")]
+    Unsupported,
 }
 
 impl HandlerError {
@@ -140,6 +148,8 @@ pub enum LogKind {
     Limit,
     /// The result of loading or reloading the Worker.
     Load,
+    /// The result of a run of the `scheduled` handler.
+    Cron,
 }
 
 /// One message of a Worker or its runtime.
@@ -189,6 +199,22 @@ pub trait Outbound: Send + Sync {
     fn take_upgrade(&self) -> Option<Upgrade> {
         None
     }
+
+    /// Opens a TCP connection to `host:port`, if [`Outbound::fetch`] may reach that.
+    fn connect(&self, _address: &str) -> Connecting {
+        Box::pin(async { Err(NetworkError("sockets are unsupported by this host".into())) })
+    }
+
+    /// Finds the Worker that a service binding names.
+    fn find_service(&self, name: &str) -> BoxFuture<'static, Result<Callee, NetworkError>> {
+        let error = NetworkError(format!("cannot call the Worker `{name}`: not found"));
+        Box::pin(async { Err(error) })
+    }
+
+    /// Returns the Worker's position in its chain of calls through service bindings, from 1.
+    fn depth(&self) -> usize {
+        1
+    }
 }
 
 /// A loaded Worker. After it is dropped, requests in flight and their background work still finish.
@@ -199,6 +225,15 @@ pub trait Handler: Send + Sync {
         request: Request,
         outbound: Arc<dyn Outbound>,
     ) -> BoxFuture<'static, Result<Response, HandlerError>>;
+
+    /// Handles a call from another Worker or a cron trigger, as [`Handler::fetch`] handles a request.
+    fn invoke(
+        &self,
+        _event: Event,
+        _outbound: Arc<dyn Outbound>,
+    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+        Box::pin(async { Err(HandlerError::Unsupported) })
+    }
 
     /// Starts the work that no request causes, such as alarms, and sets the network of Durable Objects. Without this
     /// call, alarms start when an object is first used, and objects keep the network of the request that created them.

@@ -200,6 +200,10 @@ impl Handler for Router {
         self.worker.retire();
     }
 
+    fn invoke(&self, event: qd_worker_model::Event, outbound: Arc<dyn Outbound>) -> Reply {
+        self.worker.invoke(event, outbound)
+    }
+
     fn fetch(&self, request: Request, outbound: Arc<dyn Outbound>) -> Reply {
         let Ok(url) = Url::parse(&request.url) else {
             return ready(Ok(empty(400))).boxed();

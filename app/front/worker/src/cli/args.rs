@@ -54,9 +54,18 @@ pub(super) struct DevArgs {
     /// Set a variable, overriding the project's; repeatable. Put secrets in .dev.vars instead
     #[arg(long, value_name = "NAME:VALUE")]
     pub(super) var: Vec<String>,
-    /// Private networks, addresses or hosts that fetch may reach, separated by commas (default: none); repeatable
+    /// Private networks, addresses or hosts that fetch and sockets may reach, separated by commas; repeatable
     #[arg(long, value_name = "TARGET")]
     pub(super) allow_fetch: Vec<String>,
+    /// Project of another Worker that service bindings can call; repeatable
+    #[arg(long, value_name = "PATH", value_hint = clap::ValueHint::AnyPath)]
+    pub(super) service: Vec<PathBuf>,
+    /// Fire the cron triggers of the wrangler file, in UTC (default: they do not fire)
+    #[arg(long)]
+    pub(super) cron: bool,
+    /// Run the scheduled handler for each request for /cdn-cgi/handler/scheduled?cron=EXPRESSION
+    #[arg(long)]
+    pub(super) test_scheduled: bool,
     /// Upstream that receives a fetch of the request's own origin, such as 127.0.0.1:3000 (default: none)
     #[arg(long, value_name = "ADDRESS")]
     pub(super) origin: Option<String>,

@@ -40,13 +40,16 @@ pub(super) fn run(cli: &Cli, args: &DevArgs) -> Result<(), Failure> {
     }
     settings.cpu_limit = args.cpu_limit.map(Duration::from_millis);
     settings.memory_limit = args.memory_limit.and_then(|size| size.0.try_into().ok());
+    settings.fires_triggers = args.cron;
     let in_pane = pane::should_open(args.headless || args.json);
     let project = super::read_project(&settings)?;
     // A pane starts its own copy, so load one first for the errors to be printed here.
     if in_pane {
         qd_worker::check(&settings).map_err(Failure::failed)?;
     }
+    let is_on = |switch: bool| switch.then(|| "true".to_owned());
     let absolute = |path: &Path| std::path::absolute(path).ok().map(|path| path.display().to_string());
+    let services = Vec::from_iter(args.service.iter().filter_map(|path| absolute(path)));
     let options = [
         ("worker", absolute(&settings.path)),
         ("listen", Some(listen_address(args, &project))),
@@ -56,6 +59,9 @@ pub(super) fn run(cli: &Cli, args: &DevArgs) -> Result<(), Failure> {
         ("allow-fetch", pane::list_setting(&args.allow_fetch, ",")),
         ("origin", args.origin.clone()),
         ("state-dir", args.persist_to.as_deref().and_then(absolute)),
+        ("services", pane::list_setting(&services, "\n")),
+        ("cron", is_on(args.cron)),
+        ("test-scheduled", is_on(args.test_scheduled)),
     ];
     let to_entry = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
     let mut options = BTreeMap::from_iter(options.into_iter().filter_map(to_entry));
@@ -63,7 +69,11 @@ pub(super) fn run(cli: &Cli, args: &DevArgs) -> Result<(), Failure> {
         options.insert(format!("var.{name}"), value);
     }
     let plan = workers::dev_plan(&options, &project.root).map_err(Failure::usage)?;
+    workers::check_services(&plan).map_err(Failure::failed)?;
     if in_pane {
+        if !services.is_empty() {
+            workers::check(&plan).map_err(Failure::failed)?;
+        }
         super::print_warnings(&project);
         let options = Vec::from_iter(options.iter().map(|(key, value)| (key.as_str(), Some(value.clone()))));
         return pane::open(cli, "proxy", &options, None, args.direction.as_deref());
@@ -99,7 +109,7 @@ fn listen_address(args: &DevArgs, project: &Project) -> String {
         .unwrap_or_else(|| format!("{ip}:{}", args.port.or(port).unwrap_or(8787)))
 }
 
-/// Prints the address, the Worker's messages and its requests. Returns only if the first load fails.
+/// Prints the address, the Worker's messages and its requests. Returns only if a first load fails.
 async fn report(proxy: Proxy, args: DevArgs, listen: String) {
     let mut log = proxy.workers().log();
     let mut tap = (!args.quiet).then(|| {
@@ -110,6 +120,7 @@ async fn report(proxy: Proxy, args: DevArgs, listen: String) {
     });
     let url = proxy.address("main").map(|address| format!("http://{address}"));
     let mut address = Some(url.unwrap_or(listen));
+    let mut loading = Vec::from_iter(proxy.workers().list().into_iter().map(|worker| worker.name));
     let (time, mut dropped) = (TimeContext::local(Timestamp(0)), 0);
     loop {
         let flow = tokio::select! {
@@ -119,8 +130,14 @@ async fn report(proxy: Proxy, args: DevArgs, listen: String) {
         // A request's console output comes before its line.
         for event in log.take() {
             print_event(&event, &time, args.json);
-            match address.take_if(|_| event.event == "load" && event.severity != Severity::Warn) {
-                Some(_) if event.severity == Severity::Error => return,
+            if event.event == "load" && loading.iter().any(|name| **name == *event.worker) {
+                match event.severity {
+                    Severity::Error => return,
+                    Severity::Warn => {}
+                    _ => loading.retain(|name| **name != *event.worker),
+                }
+            }
+            match address.take_if(|_| loading.is_empty()) {
                 Some(address) if args.json => output::print_json(&json!({"event": "listening", "address": address})),
                 Some(address) => print_stderr(&format!("listening on {address}")),
                 None => {}
@@ -140,7 +157,11 @@ async fn report(proxy: Proxy, args: DevArgs, listen: String) {
 }
 
 fn print_event(event: &WorkerEvent, time: &TimeContext, as_json: bool) {
-    let (level, message) = (event.severity.name(), &event.message);
+    let level = event.severity.name();
+    let message = match &*event.worker {
+        workers::DEV_WORKER | "-" => event.message.clone(),
+        service => format!("[{}] {}", qd_proxy_content::escape(service), event.message),
+    };
     if as_json {
         let time = event.time.to_string();
         return output::print_json(&json!({"event": event.event, "time": time, "level": level, "message": message}));

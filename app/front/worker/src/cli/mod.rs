@@ -53,7 +53,12 @@ fn print_warnings(project: &Project) {
 fn check(args: &CheckArgs) -> Result<(), Failure> {
     let settings = args.project.settings();
     read_project(&settings)?;
-    let project = qd_worker::check(&settings).map_err(Failure::failed)?;
+    let mut project = qd_worker::check(&settings).map_err(Failure::failed)?;
+    for bound in project.services() {
+        let (binding, service) = (bound.binding, bound.service);
+        let warning = format!("`{binding}` needs the Worker `{service}`: run both in one proxy, or use --service");
+        project.warnings.push(warning);
+    }
     print_warnings(&project);
     let main = project.main.as_ref().unwrap_or(&project.root).display().to_string();
     let bindings = project.bindings().into_iter();

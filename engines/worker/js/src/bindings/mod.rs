@@ -1,11 +1,13 @@
-//! The properties of `env`: variables, KV namespaces and D1 databases.
+//! The properties of `env`: variables, KV namespaces, D1 databases, services and Hyperdrive.
 //!
 //! Their time is waiting, not CPU time. KV calls are short and run on the isolate's thread. Each database has its own.
 
 mod d1;
+pub(crate) mod events;
 mod kv;
 mod queue;
 mod service;
+mod session;
 
 use std::{
     any::Any,
@@ -14,11 +16,12 @@ use std::{
     rc::{Rc, Weak},
 };
 
+use qd_worker_model::Entrypoint;
 use qd_worker_storage::KvNamespace;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result};
 
-use self::queue::QueryQueue;
 pub use self::service::Service;
+use self::{queue::QueryQueue, service::Target};
 use crate::{
     WorkerConfig,
     runtime::{Extension, require, uncharged, within_limits},
@@ -34,6 +37,17 @@ pub enum Binding {
     Json(serde_json::Value),
     /// An object whose `fetch` method calls a handler.
     Service(Service),
+    /// A stub for the Worker's own default export, with `fetch` and RPC. Each call is a request to this handler.
+    OwnWorker(Service),
+    /// A stub for an export of another Worker, with `fetch` and RPC.
+    Worker {
+        /// The argument of [`qd_worker_model::Outbound::find_service`].
+        service: String,
+        /// The export.
+        entrypoint: Entrypoint,
+    },
+    /// A Hyperdrive binding, with the properties of this object. `host` and `port` are the address for its `connect`.
+    Hyperdrive(serde_json::Value),
     /// A stub for one of the Worker's own exports, with `fetch` and RPC.
     Entrypoint {
         /// The name of the export.
@@ -76,6 +90,24 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
         natives: |_| Ok(()),
     },
     Extension {
+        name: "session",
+        source: include_str!("session.js"),
+        globals: &[],
+        natives: session::register,
+    },
+    Extension {
+        name: "service_events",
+        source: include_str!("events.js"),
+        globals: &[],
+        natives: events::register,
+    },
+    Extension {
+        name: "hyperdrive",
+        source: include_str!("hyperdrive.js"),
+        globals: &[],
+        natives: |_| Ok(()),
+    },
+    Extension {
         name: "d1",
         source: include_str!("d1.js"),
         globals: &[],
@@ -97,9 +129,17 @@ pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> Result<O
             .get::<_, Function<'js>>("create")?
             .call((store,))
     };
+    let stub = |target, entrypoint| -> Result<rquickjs::Value<'js>> {
+        let create: Function<'js> = require(ctx, "service")?.get("createStub")?;
+        create.call((service::natives(ctx, target, entrypoint)?,))
+    };
+    let plain = || Entrypoint::new(None, None);
     for (name, binding) in &config.bindings {
         let value = match binding {
-            Binding::Service(target) => wrap("service", service::natives(ctx, target)?)?,
+            Binding::Service(target) => wrap("service", service::natives(ctx, Target::Own(target.clone()), plain())?)?,
+            Binding::OwnWorker(target) => stub(Target::Own(target.clone()), plain())?,
+            Binding::Worker { service, entrypoint } => stub(Target::Named(service.clone()), entrypoint.clone())?,
+            Binding::Hyperdrive(fields) => wrap("hyperdrive", ctx.json_parse(fields.to_string())?.get()?)?,
             Binding::Entrypoint { name, props } => require(ctx, "entrypoints")?
                 .get::<_, Function<'js>>("bind")?
                 .call((name.as_str(), ctx.json_parse(props.to_string())?))?,

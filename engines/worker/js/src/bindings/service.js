@@ -1,4 +1,4 @@
-// A binding with a `fetch` method: static assets or a service.
+// A binding with a `fetch` method: static assets, or a Worker, which also has RPC methods.
 const { tag } = require("core");
 
 class Fetcher {
@@ -9,4 +9,14 @@ class Fetcher {
 }
 tag(Fetcher);
 
-return { create: (service) => new Fetcher(service) };
+function createStub(service) {
+  const prototype = {
+    fetch: (input, init) => require("client").fetchFrom(service, input, init),
+    connect() { throw new Error("connect() on a service binding is unsupported."); },
+    [Symbol.toStringTag]: "Fetcher",
+  };
+  const invoke = async (path, args) => require("session").callService(service.startSession(), path, args);
+  return require("rpc").createStub({ __proto__: prototype }, invoke);
+}
+
+return { create: (service) => new Fetcher(service), createStub };

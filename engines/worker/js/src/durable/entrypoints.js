@@ -4,15 +4,17 @@ const { WorkerEntrypoint } = require("cloudflare:workers");
 const rpc = require("rpc");
 let stubs;
 
-function serviceStub(exported, props, base) {
-  const isClass = typeof exported === "function";
-  const context = () => new ExecutionContext({ id: rpc.currentScope(), props: structuredClone(props) });
+// Returns the object that handles one call of an export. `context()` returns its `ctx`.
+function instantiate(exported, context) {
+  if (typeof exported === "function") return new exported(context(), worker.env);
   // The functions of a plain object take one argument, followed by `env` and `ctx`.
   const wrap = ([name, value]) => [name, (argument) => value.call(exported, argument, worker.env, context())];
-  const create = () => (isClass
-    ? new exported(context(), worker.env)
-    : Object.fromEntries(Object.entries(exported).filter(([, value]) => typeof value === "function").map(wrap)));
-  const send = async (work) => work(create());
+  return Object.fromEntries(Object.entries(exported).filter(([, value]) => typeof value === "function").map(wrap));
+}
+
+function serviceStub(exported, props, base) {
+  const context = () => new ExecutionContext({ id: rpc.currentScope(), props: structuredClone(props) });
+  const send = async (work) => work(instantiate(exported, context));
   base.fetch = (input, init) => rpc.fetch(send, input, init);
   return rpc.createStub(base, rpc.invoker(send, true));
 }
@@ -42,4 +44,4 @@ function bind(name, props) {
   });
 }
 
-return { bind, loopback };
+return { bind, instantiate, loopback };

@@ -175,8 +175,12 @@ function stubFor(target) {
   const scope = native.current(), owner = owners.get(scope) ?? { scope, calls: new Set() };
   const isLocal = () => scope === 0 || native.current() === scope;
   const send = async (work) => (isLocal() ? work(target) : call(owner, () => work(target)));
-  const invoke = invoker(send, false);
-  // The target is disposed of with the last of its duplicates.
+  const release = () => target[Symbol.dispose] && send(() => target[Symbol.dispose]()).catch(report);
+  return disposableStub(invoker(send, false), release);
+}
+
+// Returns an RpcStub. `release` is called when the last of its duplicates is disposed of.
+function disposableStub(invoke, release) {
   let count = 0;
   const duplicate = () => {
     let isDisposed = false;
@@ -190,7 +194,7 @@ function stubFor(target) {
     base[Symbol.dispose] = () => {
       if (isDisposed) return;
       isDisposed = true;
-      if (--count === 0 && target[Symbol.dispose]) send(() => target[Symbol.dispose]()).catch(report);
+      if (--count === 0) release();
     };
     return createStub(base, use);
   };
@@ -248,4 +252,7 @@ async function fetch(send, input, init) {
   }
 }
 
-return { call, createStub, currentScope: native.current, fetch, invoker, owners, stubFor };
+return {
+  call, createStub, currentScope: native.current, disposableStub, fetch, invoker, isStub: (value) => stubs.has(value),
+  lookUp, owners, remoteError, stubFor,
+};

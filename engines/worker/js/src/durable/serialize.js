@@ -26,7 +26,8 @@ function refuseType(value) {
 const define = (object, key, value, enumerable = true) =>
   Object.defineProperty(object, key, { value, enumerable, writable: true, configurable: true });
 
-// Packs a value. For RPC, `external(object)` may return a function that recreates it at the receiver.
+// Packs a value. For RPC, `external(object)` may return a function that recreates it at the receiver, or a description
+// for the receiver's `revive`.
 function pack(root, external) {
   const seen = new Map(), buffers = [];
   let size = 0;
@@ -89,7 +90,7 @@ function pack(root, external) {
 }
 
 // Recreates a packed value. A stored one has all its `bytes` in one array instead of `buffers`.
-function unpack({ tree, buffers, bytes }) {
+function unpack({ tree, buffers, bytes }, revive = (create) => create()) {
   const objects = [];
 
   function fill(object, list, enumerable) {
@@ -125,7 +126,7 @@ function unpack({ tree, buffers, bytes }) {
       case "exception": return keep(new DOMException(b, a));
       case "error": return fill(fill(keep(new (ERRORS.find(({ name }) => name === a) ?? Error)(b)), c, false), d);
       case "headers": return keep(new Headers(a));
-      case "external": return keep(a());
+      case "external": return keep(revive(a));
       default: throw new Error(`cannot read a stored value: unsupported type \`${type}\``);
     }
   }
@@ -133,21 +134,21 @@ function unpack({ tree, buffers, bytes }) {
   return visit(tree);
 }
 
-function serialize(value) {
-  const { tree, buffers } = pack(value), json = encode(JSON.stringify(tree));
+function serialize(value, external) {
+  const { tree, buffers } = pack(value, external), json = encode(JSON.stringify(tree));
   const header = new Uint8Array(HEADER_BYTES);
   header[0] = FORMAT_VERSION;
   new DataView(header.buffer).setUint32(1, json.length, true);
   return concat([header, json, ...buffers]);
 }
 
-function deserialize(buffer) {
+function deserialize(buffer, revive) {
   const bytes = new Uint8Array(buffer);
   if (bytes[0] !== FORMAT_VERSION) {
     throw new Error(`cannot read a stored value: unsupported format version ${bytes[0]}`);
   }
   const end = HEADER_BYTES + new DataView(buffer).getUint32(1, true);
-  return unpack({ tree: JSON.parse(decode(bytes.subarray(HEADER_BYTES, end))), bytes: bytes.subarray(end) });
+  return unpack({ tree: JSON.parse(decode(bytes.subarray(HEADER_BYTES, end))), bytes: bytes.subarray(end) }, revive);
 }
 
 return { ERRORS, HAS_FULL_ERRORS, deserialize, pack, serialize, unpack };

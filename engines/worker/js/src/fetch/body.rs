@@ -41,7 +41,7 @@ pub(super) fn register(native: &Object<'_>) -> Result<()> {
 }
 
 /// Wraps a body for JavaScript, unless there is none.
-pub(super) fn import(body: Body, coding: Option<Coding>) -> Option<Resource> {
+pub(crate) fn import(body: Body, coding: Option<Coding>) -> Option<Resource> {
     let size = match &body {
         Body::Empty => return None,
         Body::Full(data) => data.len(),
@@ -72,6 +72,14 @@ pub(super) fn export(value: Value<'_>) -> Result<(Body, Option<Coding>)> {
             .ok_or_else(|| Exception::throw_type(&ctx, CLOSED));
     };
     Ok((Body::Full(counted(data)), None))
+}
+
+/// Takes a body as [`export`] does, and removes its coding.
+pub(crate) fn export_decoded(value: Value<'_>) -> Result<Body> {
+    Ok(match export(value)? {
+        (body, Some(coding)) => coding::decode(body, coding),
+        (body, None) => body,
+    })
 }
 
 /// Counts a buffer towards the memory limit for as long as the host keeps it.

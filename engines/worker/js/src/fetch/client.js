@@ -18,8 +18,8 @@ async function fetchFrom(target, input, init) {
     url = url.split("#", 1)[0];
     if (!url.startsWith("http://") && !url.startsWith("https://")) throw new TypeError(`Fetch API cannot load: ${url}`);
     const text = toText(fields);
-    const send = target === native && UPGRADE.test(text)
-      ? (done) => require("wire").open(url, text, done)
+    const send = UPGRADE.test(text)
+      ? (done) => (target === native ? require("wire") : target).open(url, text, done)
       : (done) => target.fetch(method, url, text, messages.toNative(source), done);
     const [status, reason, received, resource, connection] = await perform(send, signal);
     const hasBody = method !== "HEAD" && !NULL_BODY_STATUSES.includes(status);

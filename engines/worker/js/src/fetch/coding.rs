@@ -24,7 +24,7 @@ const STATE_BYTES: usize = 256 << 10;
 
 /// The codings that workerd decodes. Bodies with any other are left as they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Coding {
+pub(crate) enum Coding {
     Gzip,
     Brotli,
 }

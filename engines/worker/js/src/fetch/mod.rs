@@ -3,7 +3,7 @@
 //! Header fields cross into JavaScript as one string of alternating names and values, separated by line feeds, which
 //! is split only if the Worker reads it. Names are in lower case. Values are UTF-8, as in workerd, or else Latin-1.
 
-mod body;
+pub(crate) mod body;
 mod coding;
 
 use std::sync::Arc;

@@ -3,7 +3,9 @@ const { report, tag } = require("core");
 const { toText } = require("headers");
 const { INTERNAL, Request, Response, TEXT_FIELDS, stateOf, take, toNative } = require("messages");
 const { peek, respond } = native;
-const listeners = [];
+const NO_FETCH_HANDLER =
+  "the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`";
+const listeners = [], scheduledListeners = [];
 // The AbortControllers of requests whose `signal` was read. Those of finished requests are removed in batches.
 const controllers = new Map();
 // The Worker's `env`, and its main `module` once that has run.
@@ -92,13 +94,13 @@ function settle(call, promise) {
   promise.then(finish, (error) => fail(watched.call, error));
 }
 
-function dispatch(id, method, url, fields, body) {
+function dispatch(id, method, url, fields, body, target = handler) {
   let source = method === "GET" || method === "HEAD" ? null : "";
   if (body !== undefined) source = new (require("sources").NativeSource)(body);
   const call = { id, method, url, fields, source, redirect: "manual", isImmutable: true };
   let result;
   try {
-    result = peek(handler.fetch(new Request(INTERNAL, call), env, new ExecutionContext(call)));
+    result = peek(target.fetch(new Request(INTERNAL, call), env, new ExecutionContext(call)));
   } catch (error) {
     return fail(call, error);
   }
@@ -117,6 +119,7 @@ const shapes = [
 
 function addEventListener(type, listener) {
   if (type === "fetch") listeners.push(listener);
+  if (type === "scheduled") scheduledListeners.push(listener);
 }
 
 // The handler of the older service worker syntax. Without a response, the request continues to the origin.
@@ -142,6 +145,18 @@ function exposeBindings(bindings) {
   Object.assign(globalThis, env = bindings);
 }
 
+// Returns whether a cron trigger or another Worker can call a module.
+function hasOtherHandlers(module) {
+  const { WorkerEntrypoint } = require("cloudflare:workers");
+  const isEntrypoint = (value) => value?.prototype instanceof WorkerEntrypoint || typeof value?.fetch === "function";
+  const hasScheduled = typeof module.default?.scheduled === "function" || scheduledListeners.length > 0;
+  return hasScheduled || Object.values(module).some(isEntrypoint);
+}
+
+function refuseRequest() {
+  throw new Error(NO_FETCH_HANDLER);
+}
+
 function setHandler(module, bindings) {
   const isExposed = env !== undefined;
   [handler, env, worker.module] = [module.default, bindings, module];
@@ -152,14 +167,12 @@ function setHandler(module, bindings) {
     handler = { fetch: (request, _, context) => new module.default(context, env).fetch(request) };
     return;
   }
-  if (listeners.length === 0) {
-    throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
-  }
-  handler = { fetch: dispatchEvent };
-  if (!isExposed) exposeBindings(bindings);
+  if (listeners.length === 0 && !hasOtherHandlers(module)) throw new Error(NO_FETCH_HANDLER);
+  handler = { fetch: listeners.length > 0 ? dispatchEvent : refuseRequest };
+  if (!isExposed && listeners.length + scheduledListeners.length > 0) exposeBindings(bindings);
 }
 
 return {
-  ExecutionContext, addEventListener, afterWrites, disconnect, dispatch, exposeBindings, gate, setHandler, shapes,
-  signalOf, waitUntil, worker,
+  ExecutionContext, addEventListener, afterWrites, disconnect, dispatch, exposeBindings, gate, scheduledListeners,
+  setHandler, settle, shapes, signalOf, succeed, waitUntil, worker,
 };

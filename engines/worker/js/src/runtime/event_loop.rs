@@ -13,7 +13,7 @@ use rquickjs::{Ctx, Error, Function, Object, Persistent, Value, qjs};
 use super::{
     console,
     extension::describe,
-    inbox::{Inbox, Job, Phase},
+    inbox::{Inbox, Input, Job, Phase},
     limits,
     scope::{self, FIRST_OBJECT, STATE, Scope, Trigger},
     watchdog::with_replies,
@@ -282,25 +282,21 @@ impl<'js> EventLoop<'js> {
         limits::overrun().map_or(Ok(taken), Err)
     }
 
-    fn start(
-        &self,
-        Job {
-            request,
-            outbound,
-            reply,
-        }: Job,
-    ) -> Outcome {
+    fn start(&self, Job { input, outbound, reply }: Job) -> Outcome {
         let id = STATE.with_borrow_mut(|state| {
             if reply.is_canceled() || state.scopes.len() - state.object_count >= MAX_IN_FLIGHT {
                 return None;
             }
             state.last_id += 1;
-            with_replies(|replies| replies.insert(state.last_id, super::overrun::label(&request), reply));
+            with_replies(|replies| replies.insert(state.last_id, super::overrun::label(&input), reply));
             state.scopes.insert(state.last_id, Scope::new(true, outbound));
             Some(state.last_id)
         });
         id.map_or(Ok(()), |id| {
-            self.turn(id, || crate::fetch::dispatch(&self.dispatch, id, request))
+            self.turn(id, || match input {
+                Input::Request(request) => crate::fetch::dispatch(&self.dispatch, id, request),
+                Input::Event(event) => crate::bindings::events::dispatch(&self.ctx, id, *event),
+            })
         })
     }
 

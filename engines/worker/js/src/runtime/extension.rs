@@ -85,6 +85,7 @@ fn all() -> impl Iterator<Item = &'static Extension> {
         crate::fetch::EXTENSIONS,
         crate::socket::EXTENSIONS,
         crate::wasm::EXTENSIONS,
+        crate::tcp::EXTENSIONS,
         crate::web::EXTENSIONS,
         crate::web::crypto::EXTENSIONS,
         crate::bindings::EXTENSIONS,

@@ -11,15 +11,21 @@ use std::{
 
 use futures::{FutureExt, channel::oneshot, future::BoxFuture};
 use parking_lot::{Condvar, Mutex};
-use qd_worker_model::{Handler, HandlerError, Outbound, Request, Response};
+use qd_worker_model::{Event, Handler, HandlerError, Outbound, Request, Response};
 
 const MAX_QUEUED: usize = 8192;
 
 /// The sender of a request's result. Dropping it reports [`HandlerError::Unavailable`].
 pub(super) type Reply = oneshot::Sender<Result<Response, HandlerError>>;
 
+/// The cause of a request's scope.
+pub(super) enum Input {
+    Request(Request),
+    Event(Box<Event>),
+}
+
 pub(super) struct Job {
-    pub(super) request: Request,
+    pub(super) input: Input,
     pub(super) outbound: Arc<dyn Outbound>,
     pub(super) reply: Reply,
 }
@@ -190,22 +196,14 @@ impl Drop for NotifyGuard {
 
 pub(super) struct JsHandler(pub(super) Arc<Inbox>);
 
-impl Handler for JsHandler {
-    fn fetch(
-        &self,
-        request: Request,
-        outbound: Arc<dyn Outbound>,
-    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+impl JsHandler {
+    fn queue(&self, input: Input, outbound: Arc<dyn Outbound>) -> BoxFuture<'static, Result<Response, HandlerError>> {
         let (reply, mut result) = oneshot::channel();
         let mut queues = self.0.queues.lock();
         if queues.is_closed || queues.jobs.len() >= MAX_QUEUED {
             return ready(Err(HandlerError::Unavailable)).boxed();
         }
-        queues.jobs.push_back(Job {
-            request,
-            outbound,
-            reply,
-        });
+        queues.jobs.push_back(Job { input, outbound, reply });
         let (mut notify, mut has_yielded) = (Some(NotifyGuard(self.0.clone())), false);
         poll_fn(move |cx| {
             // Yielding once lets the caller's other tasks queue their requests, so one wake-up serves them all.
@@ -219,6 +217,20 @@ impl Handler for JsHandler {
                 .map(|result| result.unwrap_or(Err(HandlerError::Unavailable)))
         })
         .boxed()
+    }
+}
+
+impl Handler for JsHandler {
+    fn fetch(
+        &self,
+        request: Request,
+        outbound: Arc<dyn Outbound>,
+    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+        self.queue(Input::Request(request), outbound)
+    }
+
+    fn invoke(&self, event: Event, outbound: Arc<dyn Outbound>) -> BoxFuture<'static, Result<Response, HandlerError>> {
+        self.queue(Input::Event(Box::new(event)), outbound)
     }
 
     fn activate(&self, outbound: Arc<dyn Outbound>) {

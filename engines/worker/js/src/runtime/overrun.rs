@@ -2,10 +2,13 @@
 
 use std::cell::RefCell;
 
-use qd_worker_model::{HandlerError, Limits, LogKind, LogLevel, Request};
+use qd_worker_model::{Event, HandlerError, Limits, LogKind, LogLevel, Request};
 use rquickjs::{Ctx, Value};
 
-use super::{Text, console, inbox::Replies};
+use super::{
+    Text, console,
+    inbox::{Input, Replies},
+};
 
 const MAX_PATH_BYTES: usize = 200;
 
@@ -13,8 +16,20 @@ thread_local! {
     static FRAMES: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
+/// Returns the name of a request or an event in messages.
+pub(super) fn label(input: &Input) -> String {
+    match input {
+        Input::Request(request) => request_label(request),
+        Input::Event(event) => match &**event {
+            Event::Fetch(_, request) => request_label(request),
+            Event::Rpc(entrypoint, _) => format!("an RPC call of the entrypoint `{}`", entrypoint.name),
+            _ => "scheduled()".to_owned(),
+        },
+    }
+}
+
 /// Returns a request's method and path. The query is left out, because it may hold secrets.
-pub(super) fn label(request: &Request) -> String {
+fn request_label(request: &Request) -> String {
     let mut slashes = request.url.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
     let path = slashes.nth(2).map_or("/", |(start, _)| &request.url[start..]);
     let path = &path[..path.bytes().position(|byte| byte == b'?').unwrap_or(path.len())];

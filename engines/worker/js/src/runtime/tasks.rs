@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
-use qd_worker_model::{NetworkError, Outbound, Request, Response};
+use qd_worker_model::{Callee, Connecting, NetworkError, Outbound, Request, Response};
 use rquickjs::{Function, Object, Persistent, Result, function::Func};
 
 use super::{
@@ -22,7 +22,7 @@ struct ObjectOutbound {
     fallback: Option<Arc<dyn Outbound>>,
 }
 
-type Sending = BoxFuture<'static, std::result::Result<Response, NetworkError>>;
+type Sending<T = Response> = BoxFuture<'static, std::result::Result<T, NetworkError>>;
 
 impl Outbound for ObjectOutbound {
     fn fetch(&self, request: Request) -> Sending {
@@ -32,10 +32,18 @@ impl Outbound for ObjectOutbound {
     fn open_websocket(&self, request: Request) -> Sending {
         self.defer(request, |outbound, request| outbound.open_websocket(request))
     }
+
+    fn connect(&self, address: &str) -> Connecting {
+        self.defer(address.to_owned(), |outbound, address| outbound.connect(&address))
+    }
+
+    fn find_service(&self, name: &str) -> Sending<Callee> {
+        self.defer(name.to_owned(), |outbound, name| outbound.find_service(&name))
+    }
 }
 
 impl ObjectOutbound {
-    fn defer(&self, request: Request, send: fn(&dyn Outbound, Request) -> Sending) -> Sending {
+    fn defer<R: Send + 'static, T: 'static>(&self, request: R, send: fn(&dyn Outbound, R) -> Sending<T>) -> Sending<T> {
         let outbound = self.inbox.outbound().or_else(|| self.fallback.clone());
         // The future is first polled after the turn's writes are committed.
         async move {

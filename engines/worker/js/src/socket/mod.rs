@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, future::select, stream::BoxStream};
-use qd_worker_model::{Body, NetworkError, Request, Response};
+use qd_worker_model::{Body, NetworkError, Outbound, Request, Response};
 use rquickjs::{
     ArrayBuffer, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, Value, convert::List, function::Func,
 };
@@ -256,6 +256,11 @@ impl<'js> IntoJs<'js> for Opened {
 
 fn open(url: Text, headers: Text, callback: Function<'_>) -> Result<u64> {
     let outbound = scope::outbound(callback.ctx())?;
+    open_on(&*outbound, url, headers, callback)
+}
+
+/// Sends a handshake to the network or to a binding, and passes its response to `callback`.
+pub(crate) fn open_on(outbound: &dyn Outbound, url: Text, headers: Text, callback: Function<'_>) -> Result<u64> {
     let memory = Reservation::new(FETCH_BYTES + url.0.len() + headers.0.len());
     let mut headers = split_headers(headers, false);
     headers.retain(|(name, _)| name != "host");

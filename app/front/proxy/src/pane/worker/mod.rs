@@ -10,7 +10,7 @@ use qd_core::{
     filter::FieldType::{Keyword, Number, Text},
 };
 use qd_flows::ColumnSpec;
-use qd_kit::{ActionSpec, Detail, Line, Refused, Row, field, format, line};
+use qd_kit::{ActionSpec, Confirm, Detail, Line, Refused, Row, field, format, line};
 use qd_mux::PaneSpec;
 use qd_proxy::workers::{LogReader, WorkerEvent, WorkerView, Workers};
 use qd_ui::Role;
@@ -37,7 +37,7 @@ pub(super) const WORKER_COLUMNS: &[ColumnSpec] = &[
 ];
 pub(super) const LOG_COLUMNS: &[ColumnSpec] = &[
     ("message", 30, Text, "the first line of the message"),
-    ("event", 10, Keyword, "console, exception, limit, load or dropped"),
+    ("event", 10, Keyword, "console, exception, limit, load, cron or dropped"),
     ("time", 9, Text, "time of day"),
     ("worker", 14, Keyword, "Worker name"),
 ];
@@ -50,11 +50,17 @@ pub(super) enum WorkerAction {
     Open,
     Reload,
     AskToRemove,
+    /// Asks before it runs the selected Worker's `scheduled` handler for this cron expression.
+    AskToTrigger(String),
 
     // These follow a question or the editor.
     Edited(RouteKey),
     Apply(RouteKey, Arc<str>),
     Remove(String),
+    Trigger {
+        worker: String,
+        cron: String,
+    },
 }
 
 /// The newest messages of the Workers.
@@ -178,7 +184,7 @@ fn event_row(event: &Arc<WorkerEvent>) -> Row<Item> {
 pub(super) fn detail(item: &Item) -> Option<Detail> {
     let (title, mut lines, text) = match item {
         Item::Worker(worker) => {
-            let lines = vec![
+            let mut lines = vec![
                 field("state", worker.state),
                 field("main", worker.main.to_string_lossy()),
                 field("requests", format::count(worker.requests)),
@@ -186,6 +192,13 @@ pub(super) fn detail(item: &Item) -> Option<Detail> {
                 field("overruns", format::count(worker.overruns)),
                 field("reloads", format::count(worker.reloads)),
             ];
+            let state = if worker.fires_triggers { "UTC" } else { "turned off" };
+            lines.extend(
+                worker
+                    .triggers
+                    .iter()
+                    .map(|cron| field("trigger", format!("{cron} ({state})"))),
+            );
             (worker.name.clone(), lines, last_error(worker).unwrap_or_default())
         }
         Item::WorkerEvent(event) => {
@@ -219,6 +232,12 @@ impl ProxyView {
                     .hint("remove")
                     .require(is_handler, "the Worker is part of the configuration"),
             ]);
+            // The key runs the first trigger, and the menu of actions has them all.
+            for (index, cron) in worker.triggers.iter().enumerate() {
+                let action = Action::Worker(WorkerAction::AskToTrigger(cron.clone()));
+                let keys = if index == 0 { "T" } else { "" };
+                all.push(ActionSpec::new(keys, format!("run the trigger {cron} now"), action));
+            }
         }
         all
     }
@@ -245,6 +264,16 @@ impl ProxyView {
                 cx.info(format!("reloading Worker {}", worker.name));
             }
             (WorkerAction::AskToRemove, Some(worker)) => self.ask_to_remove(worker.name, cx),
+            (WorkerAction::AskToTrigger(cron), Some(WorkerView { name: worker, .. })) => {
+                let question = Confirm::new(format!("run scheduled() of Worker {worker} for {cron} now?"));
+                cx.confirm(question, Action::Worker(WorkerAction::Trigger { worker, cron }));
+            }
+            (WorkerAction::Trigger { worker, cron }, _) => {
+                if !self.workers.workers.run_trigger(&worker, &cron) {
+                    return Err(format!("cannot run the trigger: Worker {worker} is not running").into());
+                }
+                cx.info(format!("started scheduled() of Worker {worker}; L shows the result"));
+            }
             (WorkerAction::Apply(route, code), _) => self.apply_handler(route, code),
             (WorkerAction::Remove(worker), _) => self.remove_handler(worker),
             _ => {}
