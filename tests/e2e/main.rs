@@ -39,6 +39,7 @@ mod fleet;
 mod fleet_logs;
 mod fleet_run;
 mod forks;
+mod guard;
 mod guesses;
 mod habits;
 mod harness;

@@ -9,6 +9,9 @@ use qd_ui::{Role, bars::StatusItem};
 
 use crate::error::Result;
 
+/// The text in place of a layout's shell.
+pub(crate) const NO_SHELL: &str = "This session was started with --read-only, so it runs no shell or program.";
+
 /// Fails in a read-only session. `subject` names what would change something.
 pub(crate) fn check_change(subject: &str) -> Result<()> {
     if is_read_only() {

@@ -64,11 +64,8 @@ impl Panes {
             crate::replay::disarm(&mut spec);
         }
         // Nearly every layout has a shell, so this is no error.
-        if spec.kind == PaneSpec::TERMINAL
-            && !settings.is_replay()
-            && let Err(refusal) = guard::check_pane(&spec)
-        {
-            let placeholder = IdlePane::failed(&spec.kind, &refusal.to_string());
+        if spec.kind == PaneSpec::TERMINAL && !settings.is_replay() && guard::check_pane(&spec).is_err() {
+            let placeholder = IdlePane::failed(&spec.kind, guard::NO_SHELL);
             return Preparation::Later(Box::new(Slot::new(Box::new(placeholder), spec)), PaneState::Exited);
         }
         if is_set(&spec, PaneSpec::SUSPENDED) {
