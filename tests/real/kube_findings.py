@@ -217,6 +217,9 @@ def check_faults(cluster: Cluster) -> None:
     headline = r"(?m)^error  front, mailer: Secret token does not exist; 4 pods; namespace default; since [\d:]+ \[missing-secret\]$"
     checks.check("the text has the form of the host's findings", re.search(headline, text), text)
     checks.check("log lines are redacted and plain", "app:[redacted]@" in text and PASSWORD not in text and "\x1b" not in text, text)
+    call = ("mcp", "--call", "cluster_problems", json.dumps({"context": "admin", "filter": "rule:crash-loop"}))
+    answer = run("env", f"KUBECONFIG={cluster.admin}", QD, *call).stdout
+    checks.check("an assistant gets them, redacted", "wrong ownership" in answer and PASSWORD not in answer, answer)
     checks.equal("--filter", [row["subject"] for row in findings(cluster, "--filter", "rule:oom-kill")], ["deployment/cache"])
     result = run(QD, "kube", "findings", "--filter", "rule:oom", "--kubeconfig", cluster.admin, check=False)
     checks.check("a mistyped rule is refused", result.returncode == 2 and "oom-kill" in result.stderr, result)

@@ -146,6 +146,10 @@ SUITES = [
         Suite("fleet-why", f"{REAL}/fleet_why.py", programs=("sshd", "ssh", "ip", "nginx"), needs_root=True),
         Suite("fleet-journal", f"{REAL}/fleet_journal.py", programs=("sshd", "ssh", "tmux", "ip", "journalctl"), needs_root=True),
     ], installs=("faketime",)),
+    *covering(fronts("mcp", "fleet", "host", "kv", "logs"), [
+        Suite("mcp", f"{REAL}/mcp_server.py", programs=("sshd", "ssh", "ip", "nginx", "redis-server", "pgrep"), needs_root=True,
+              installs=("mcp-sdk",)),
+    ]),
     *covering(fronts("proxy"), [
         Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
         replace(isolated("http3", ("gtlsclient", "openssl", "curl", "tmux")), installs=("aioquic",)),

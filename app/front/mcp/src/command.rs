@@ -15,7 +15,7 @@ redacted and limited in size, and no argument of a tool reaches further than the
 and calls none.
 
 Examples:
-  claude mcp add web1 -- ssh web1 qd mcp       register a server with a client
+  ssh web1 qd mcp                              the command to register with a client
   qd mcp --send=shop.example                   let `why` send requests
   qd mcp --fleet web{1..4} db1                 also ask these hosts
   qd mcp --redis cache=10.0.0.5:6379           offer a store on another machine";
