@@ -82,14 +82,37 @@ fn what_cannot_be_served_is_refused_by_name() {
             "no listener of Gateway `gw` accepts",
         ),
         (
-            manifest("BackendTLSPolicy", "name: p", "{}"),
-            "BackendTLSPolicy `p` of gateway.networking.k8s.io/v1 is unsupported",
+            manifest("UDPRoute", "name: p", "{}"),
+            "UDPRoute `p` of gateway.networking.k8s.io/v1 is unsupported",
         ),
         (manifest("Gateway", "name: tls", tls), "secret `site` has no files"),
     ] {
         let errors = errors(&format!("{gateway}{text}"));
         assert!(errors.contains(expected) && errors.contains("p.yaml:"), "{errors}");
     }
+}
+
+#[test]
+fn linkerds_retry_timeout_retries_a_post_and_spares_the_last_attempt() {
+    let origin = Origin::new();
+    let own = "listeners: [{name: app, address: '127.0.0.1:0'}]\nservices: { app: {0} }\n";
+    let metadata = "name: r, annotations: {retry.linkerd.io/timeout: 300ms}";
+    let route = manifest("HTTPRoute", metadata, "{parentRefs: [{name: app, kind: Service}]}");
+    let front = from_file(&format!("{own}{route}"), &[&origin]);
+    let post = || {
+        let mut client = front.connect();
+        client.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n");
+        let mut first = origin.accept();
+        first.head();
+        let mut last = origin.accept();
+        last.head();
+        (client, last)
+    };
+    let (mut client, mut last) = post();
+    // Another request's first attempt times out meanwhile, so this one has now waited for longer than the timeout.
+    let _other = post();
+    last.send(OK);
+    assert_eq!(client.message().1, "ok");
 }
 
 #[test]

@@ -116,6 +116,48 @@ fn secured(origin: &Origin, dir: &Path, client_ca: bool) -> Front {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn manifests_set_up_mutual_tls_in_both_directions() {
+    let (ca, dir, origin) = (Authority::new(), tempfile::tempdir().unwrap(), Origin::new());
+    ca.write(dir.path());
+    ca.issue(dir.path(), "a", "a.example");
+    Authority::new().issue(dir.path(), "untrusted", "a.example");
+    let backend = secured(&origin, dir.path(), true);
+    echo(origin);
+    let text = r"
+services: {app: 'BACKEND'}
+secrets: {a: {certificate: 'DIR/a.crt', key: 'DIR/a.key'}}
+ports: {'443': '127.0.0.1:0'}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+spec:
+  listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: a}]}}]
+  tls: {frontend: {default: {validation: {caCertificateRefs: [{name: ca}]}}}, backend: {clientCertificateRef: {name: a}}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: r}, spec: {rules: [{backendRefs: [app]}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: BackendTLSPolicy
+spec: {targetRefs: [{name: app}], validation: {hostname: a.example, caCertificateRefs: [{name: ca}]}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: ca}, data: {ca.crt: CA_TEXT}}
+"
+    .replace("BACKEND", &backend.address.to_string())
+    .replace("CA_TEXT", &format!("{:?}", ca.issuer.pem()))
+    .replace("'DIR/", &format!("'{}/", dir.path().display()));
+    let front = crate::policies::from_file(&text, &[]);
+    for (own, is_admitted) in [(Some("a"), true), (Some("untrusted"), false), (None, false)] {
+        let config = client_config(&ca, own.map(|file| (dir.path(), file)), &["http/1.1"]);
+        let response = get(&front, config, "a.example").await.ok();
+        assert_eq!(
+            response.map(|text| status(&text)),
+            is_admitted.then_some(200),
+            "{own:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_is_ended_here_for_both_protocols() {
     let (ca, dir, origin) = (Authority::new(), tempfile::tempdir().unwrap(), Origin::new());
     ca.issue(dir.path(), "a", "a.example");
