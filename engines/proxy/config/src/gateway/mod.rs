@@ -42,7 +42,7 @@ struct Manifest {
     data: Option<Node>,
     /// The members of a `List`, which `kubectl get -o yaml` prints.
     #[serde(default)]
-    items: Vec<Manifest>,
+    items: Option<Vec<Manifest>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -114,7 +114,7 @@ impl Manifest {
             }),
             spec: route.get("spec").unwrap_or(route).clone(),
             data: None,
-            items: Vec::new(),
+            items: None,
         }
     }
 
@@ -143,7 +143,10 @@ struct Resources {
 impl Resources {
     fn add(&mut self, manifest: Manifest, findings: &mut Findings) {
         if manifest.kind.ends_with("List") {
-            for item in manifest.items {
+            if manifest.items.is_none() {
+                findings.warnings.push(manifest.finding("is ignored"));
+            }
+            for item in manifest.items.into_iter().flatten() {
                 self.add(item, findings);
             }
             return;
@@ -222,7 +225,10 @@ fn add_manifests(root: &mut Node, documents: &[Node], findings: &mut Findings) -
         contexts.push(RouteContext::new(route, parent, false));
     }
     for route in &resources.routes {
-        for (spec, parent) in specs_by_parent(route, mesh, &services, &mut findings.warnings) {
+        let first_copy = contexts.len();
+        let specs = specs_by_parent(route, mesh, &services, &mut findings.warnings);
+        let is_split = specs.len() > 1;
+        for (spec, parent) in specs {
             let result = routes::translate(
                 root,
                 route,
@@ -233,6 +239,9 @@ fn add_manifests(root: &mut Node, documents: &[Node], findings: &mut Findings) -
             );
             findings.errors.extend(result.err());
             contexts.resize(items(root, "routes").len(), RouteContext::new(route, parent, true));
+        }
+        if is_split {
+            share_access(root, first_copy);
         }
     }
     let all_listeners = items(root, "listeners").to_vec();
@@ -279,6 +288,28 @@ fn specs_by_parent<'a>(
         set(spec, "parentRefs", array(parent.cloned()));
     }
     specs
+}
+
+/// Makes the access policies that name the route at index `first` cover its copies too, which follow it in `routes`.
+fn share_access(root: &mut Node, first: usize) {
+    let all: Vec<String> = names(root, "routes").map(str::to_owned).collect();
+    let Some([name, copies @ ..]) = all.get(first..) else {
+        return;
+    };
+    for policy in items_mut(root, "access") {
+        for verdict in ["allow", "deny"] {
+            for entry in items_mut(policy, verdict) {
+                let mut routes = match entry.get("routes") {
+                    Some(single) if single.as_str().is_some() => vec![single.clone()],
+                    _ => items(entry, "routes").to_vec(),
+                };
+                if routes.iter().any(|route| route.as_str() == Some(name.as_str())) {
+                    routes.extend(copies.iter().map(|copy| text(copy, None)));
+                    set(entry, "routes", array(routes));
+                }
+            }
+        }
+    }
 }
 
 /// Calls `edit` on the table with a route's rules, which is its `spec` if it has the form of a manifest.

@@ -68,7 +68,9 @@ pub(super) fn translate(
                 return Err(ConfigError::new(message).at(parent.name.span));
             } else {
                 is_everywhere = true;
-                let is_ambiguous = !is_gateway && names(root, "listeners").count() > 1;
+                // The copies of a route for its several parents would hide each other on one listener.
+                let is_copy = items(&route.spec, "parentRefs").len() > spec.parent_refs.len();
+                let is_ambiguous = is_copy || (!is_gateway && names(root, "listeners").count() > 1);
                 if parent.section_name.is_some() || is_ambiguous {
                     warnings.push(route.finding(&format!(
                         "is attached to every listener, because none is named `{wanted}`"

@@ -163,6 +163,23 @@ fn failure_accrual_of_the_parent_covers_its_backends_only() {
 }
 
 #[test]
+fn each_parent_service_gets_a_copy_that_access_policies_cover() {
+    let own = "listeners: [{name: a, address: '127.0.0.1:0'}, {name: b, address: '127.0.0.1:0'}]\n\
+               services: {a: '127.0.0.1:1', b: '127.0.0.1:2'}\naccess: [{name: closed, deny: [{routes: r}]}]\n";
+    let route = standard(
+        "HTTPRoute",
+        "r",
+        "parentRefs: [{name: a, kind: Service}, {name: b, kind: Service}]",
+    );
+    let config = load(&format!("{own}{route}")).config;
+    assert_eq!(config.routes.len(), 2);
+    for route in &config.routes {
+        assert_eq!(route.backends()[0].name, route.parents()[0].listener);
+        assert!(config.access[0].deny[0].routes.contains(route.name()));
+    }
+}
+
+#[test]
 fn settings_that_loaded_before_are_named_in_warnings() {
     let route = |annotations| mesh_route("HTTPRoute", annotations, "");
     for (text, expected) in [
