@@ -63,7 +63,15 @@ def bundle(entry: Path) -> Path:
     """Bundles a Worker into one module, with wrangler's resolution conditions, and returns its path."""
     output = Path(f"{entry.parent.name}-{entry.stem}.bundle.mjs").absolute()
     run(NODE_MODULES / ".bin/esbuild", entry, "--bundle", "--format=esm", "--target=es2022",
-        "--conditions=workerd,worker,browser", "--external:node:*", f"--outfile={output}")
+        "--conditions=workerd,worker,browser", "--external:node:*", "--external:*.wasm", f"--outfile={output}")
+    return output
+
+
+def assemble(source: Path, directory: Path) -> Path:
+    """Turns WebAssembly text into a `.wasm` file in `directory`, with the Binaryen that jco depends on."""
+    output = directory / f"{source.stem}.wasm"
+    features = ["bulk-memory", "bulk-memory-opt", "exception-handling", "multivalue", "reference-types"]
+    run(NODE_MODULES / ".bin/wasm-as", source, *(f"--enable-{name}" for name in features), "-o", output)
     return output
 
 
@@ -159,9 +167,10 @@ def workerd_program() -> Path:
     return next(NODE_MODULES.glob("@cloudflare/workerd-linux-*/bin/workerd"), NODE_MODULES / ".bin/workerd")
 
 
-def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Sequence[str] = ()) -> Server:
-    """Starts workerd on a module without imports. `variables` become text bindings. It may fetch from loopback."""
+def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Sequence[str] = (), wasm: Sequence[Path] = ()) -> Server:
+    """Starts workerd on a module that imports only the `wasm` files beside it. `variables` become text bindings. It may fetch from loopback."""
     port = free_port()
+    imports = "".join(f', (name = "{file.name}", wasm = embed "{file.name}")' for file in wasm)
     bindings = ", ".join(f"(name = {json.dumps(name)}, text = {json.dumps(text)})" for name, text in (variables or {}).items())
     config = script.with_name(f"workerd-{port}.capnp")
     config.write_text(f"""
@@ -169,7 +178,7 @@ def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Seq
         const config :Workerd.Config = (
             services = [
                 (name = "main", worker = (
-                    modules = [(name = "index.js", esModule = embed "{script.name}")],
+                    modules = [(name = "index.js", esModule = embed "{script.name}"){imports}],
                     bindings = [{bindings}],
                     compatibilityFlags = {json.dumps(list(flags))},
                     compatibilityDate = "{COMPATIBILITY_DATE}")),

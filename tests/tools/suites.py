@@ -166,6 +166,7 @@ SUITES = [
     *covering(fronts("worker", "proxy"), [
         Suite("worker-peers", f"{REAL}/worker_peers.py", programs=("node",), needs_root=True),
         Suite("worker-apis", f"{REAL}/worker_apis.py", programs=("node",), needs_root=True),
+        Suite("worker-wasm", f"{REAL}/worker_wasm.py", programs=("node",), needs_root=True),
         Suite("worker-bindings", f"{REAL}/worker_bindings.py", programs=("node",), needs_root=True),
         Suite("worker-sockets", f"{REAL}/worker_sockets.py", programs=("node",), needs_root=True),
         Suite("worker-ordinary", f"{REAL}/worker_ordinary.py", programs=("node",), needs_root=True),

@@ -120,6 +120,32 @@ fn unsupported_imports_are_refused_by_name() {
 }
 
 #[test]
+fn wasm_files_are_imported_with_and_without_bundling() {
+    // (module (func (export "mul") (param i32 i32) (result i32) (i32.mul (local.get 0) (local.get 1))))
+    let module = "\0asm\x01\0\0\0\x01\x07\x01\x60\x02\x7f\x7f\x01\x7f\x03\x02\x01\0\x07\x07\x01\x03mul\0\0\
+                  \x0a\x09\x01\x07\0\x20\0\x20\x01\x6c\x0b";
+    let product = responding("new WebAssembly.Instance(module).exports.mul(6, 7)");
+    let dir = Dir::new(&[
+        ("a.js", &format!("import module from './m.wasm?module';{product}")),
+        ("b.ts", &format!("import module from 'pkg/m.wasm?module';{product}")),
+        ("m.wasm", module),
+        ("node_modules/pkg/m.wasm", module),
+    ]);
+    assert_eq!(dir.start("a.js", None).get("/"), "42");
+    dir.write("m.wasm", &module[..20]);
+    let error = dir.error("a.js", None);
+    let expected = "a.js:1:20: cannot import `./m.wasm?module`: invalid WebAssembly";
+    assert!(error.starts_with(expected), "{error}");
+    if install(&dir, "node_modules", &["esbuild"]) {
+        assert_eq!(dir.start("b.ts", None).get("/"), "42");
+        dir.write("node_modules/pkg/m.wasm", "text");
+        let error = dir.error("b.ts", None);
+        let expected = "b.ts:1:20: cannot import `node_modules/pkg/m.wasm?module`: invalid WebAssembly";
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
 fn node_modules_reach_imports_and_commonjs_packages() {
     let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';";
     let main =

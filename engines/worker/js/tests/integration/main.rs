@@ -11,5 +11,6 @@ mod html;
 mod node;
 mod runtime;
 mod socket;
+mod wasm;
 mod watchdog;
 mod web;

@@ -1,0 +1,108 @@
+//! The `WebAssembly` API and its limits. `tests/real/worker_wasm.py` compares the details with workerd.
+
+use std::time::Duration;
+
+use qd_worker_js::WorkerConfig;
+use qd_worker_model::HandlerError;
+
+use crate::harness::{TestWorker, get, script};
+
+const PROGRAM: &str = r#"(module
+    (import "js" "callback" (func $callback (param externref) (result externref)))
+    (memory (export "memory") 16)
+    (func (export "swap") (param i64 f64) (result f64 i64) (local.get 1) (local.get 0))
+    (func (export "call") (param externref) (result externref) (call $callback (local.get 0)))
+    (func (export "load") (param i32) (result i32) (i32.load8_u (local.get 0)))
+    (func (export "grow") (result i32) (memory.grow (i32.const 1)))
+    (func (export "spin") (loop (br 0)))
+    (func (export "fill") (loop (drop (memory.grow (i32.const 16))) (br 0))))"#;
+
+/// Returns a Worker in which `create(callback)` returns the exports of a new instance of [`PROGRAM`].
+fn source(body: &str) -> String {
+    let bytes = wat::parse_str(PROGRAM).unwrap();
+    format!(
+        "const bytes = new Uint8Array({bytes:?}), module = new WebAssembly.Module(bytes);
+         const create = (callback = (value) => value) => new WebAssembly.Instance(module, {{ js: {{ callback }} }}).exports;
+         {}",
+        script(body)
+    )
+}
+
+fn with_small_memory(body: &str) -> TestWorker {
+    TestWorker::with(&source(body), |config| config.limits.memory = 32 << 20).unwrap()
+}
+
+#[test]
+fn values_and_exceptions_pass_in_both_directions() {
+    for (body, expected) in [
+        (
+            "return create().swap(2n ** 63n, '1.5').join()",
+            r#""1.5,-9223372036854775808""#,
+        ),
+        (
+            "const e = create((n) => n ? e.call(n - 1) + n : 0); return e.call(4)",
+            "10",
+        ),
+        ("create(() => { throw new URIError('own') }).call()", "URIError: own"),
+        ("create().load(-1)", "RuntimeError: memory access out of bounds"),
+        (
+            "create(1)",
+            "LinkError: invalid import `js.callback`: expected a function",
+        ),
+    ] {
+        assert_eq!(TestWorker::new(&source(body)).text("/"), expected, "{body}");
+    }
+}
+
+#[test]
+fn a_buffer_is_live_until_its_memory_grows() {
+    let body = "const { memory, load, grow } = create(), bytes = new Uint8Array(memory.buffer); bytes[3] = 9;
+                return [load(3), grow(), bytes.length, new Uint8Array(memory.buffer)[3], memory.buffer.byteLength]";
+    assert_eq!(TestWorker::new(&source(body)).text("/"), "[9,16,0,9,1114112]");
+}
+
+#[test]
+fn only_top_level_code_compiles_from_bytes_and_only_from_its_date() {
+    let text = TestWorker::new(&source("await WebAssembly.compile(bytes)")).text("/");
+    assert!(
+        text.starts_with("CompileError: Wasm code generation disallowed"),
+        "{text}"
+    );
+    let set_date = |config: &mut WorkerConfig| config.compatibility_date = Some("2025-05-31".into());
+    let error = TestWorker::with(&source(""), set_date).err().unwrap();
+    assert!(error.message.contains("Wasm code generation disallowed"), "{error}");
+}
+
+#[test]
+fn an_endless_loop_stops_at_the_cpu_limit_and_cannot_be_caught() {
+    let body =
+        "if (request.url.endsWith('/spin')) for (;;) try { create(() => create().spin()).call() } catch {} return 1";
+    let worker = TestWorker::with(&source(body), |config| config.limits.cpu = Duration::from_millis(300)).unwrap();
+    assert_eq!(worker.send(get("/spin")).err(), Some(HandlerError::CpuLimit));
+    assert_eq!(worker.text("/"), "1");
+}
+
+#[test]
+fn memories_and_tables_count_towards_the_memory_limit() {
+    for statement in [
+        "create().fill()",
+        "for (const kept = []; ; ) kept.push(new WebAssembly.Memory({ initial: 0 }))",
+        "new WebAssembly.Table({ element: 'anyfunc', initial: 9e6 })",
+    ] {
+        let worker = with_small_memory(&format!("if (request.url.endsWith('/fill')) {statement}; return 1"));
+        assert_eq!(
+            worker.send(get("/fill")).err(),
+            Some(HandlerError::MemoryLimit),
+            "{statement}"
+        );
+        assert_eq!(worker.text("/"), "1");
+    }
+}
+
+#[test]
+fn unused_instances_and_references_are_freed() {
+    let body = "const { buffer } = create().memory, kept = create();
+                for (let i = 0; i < 100; i++) { create(); kept.call(new ArrayBuffer(1 << 20)); }
+                return new Uint8Array(buffer).fill(1).at(-1)";
+    assert_eq!(with_small_memory(body).text("/"), "1");
+}
