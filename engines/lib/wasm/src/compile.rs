@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use wasmtime::{CodeBuilder, CodeHint, Engine, Module, component::Component};
 
-use crate::{Error, disk_cache::DiskEntry, engine};
+use crate::{Error, disk_cache::DiskEntry, engine, poll, polled_engine};
 
 const MAX_PROGRAM_BYTES: u64 = 256 << 20;
 const MAX_CACHED_PROGRAMS: usize = 64;
@@ -69,19 +69,28 @@ fn stable_version(metadata: &Metadata) -> Option<FileVersion> {
 pub async fn load(path: PathBuf, cache_dir: Option<PathBuf>) -> Result<Program, Error> {
     let file = path.clone();
     let (entry, source) = on_thread(move || identify(&file)).await?;
-    load_entry(entry, source, Some(path), cache_dir).await
+    load_entry(entry, engine, cache_dir, move |engine| compile(engine, &source, &path)).await
 }
 
-/// Loads a program from memory, as [`load`] does from a file. Only the hash of `source` is computed on this thread.
-pub async fn load_bytes(source: Vec<u8>, cache_dir: Option<PathBuf>) -> Result<Program, Error> {
-    load_entry(find_or_insert(&source), source, None, cache_dir).await
+/// Compiles a core module in the binary format for [`polled_engine`], with the threads and caches of [`load`].
+pub async fn load_polled(source: Vec<u8>, cache_dir: Option<PathBuf>) -> Result<Module, Error> {
+    let entry = find_or_insert(poll::VERSION, &source);
+    let program = load_entry(entry, polled_engine, cache_dir, move |engine| {
+        let polled = poll::instrument(&source).map_err(|error| Error::Invalid(error.to_string()))?;
+        let module = Module::from_binary(engine, &polled).map_err(|error| Error::Invalid(format!("{error:#}")))?;
+        Ok(Program::Module(module))
+    });
+    match program.await? {
+        Program::Module(module) => Ok(module),
+        Program::Component(_) => Err(Error::Invalid("expected a core module".to_owned())),
+    }
 }
 
 async fn load_entry(
     entry: Arc<CacheEntry>,
-    source: Vec<u8>,
-    path: Option<PathBuf>,
+    engine: fn() -> Result<&'static Engine, Error>,
     cache_dir: Option<PathBuf>,
+    compile: impl FnOnce(&Engine) -> Result<Program, Error> + Send + 'static,
 ) -> Result<Program, Error> {
     let mut slot = Arc::clone(&entry.program).lock_owned().await;
     if let Some(program) = &*slot {
@@ -98,7 +107,7 @@ async fn load_entry(
     on_thread(move || {
         let (_permit, engine) = (permit, engine()?);
         let _same_priority = rustix::process::nice(COMPILER_NICENESS);
-        let program = compile(engine, &source, path.as_deref())?;
+        let program = compile(engine)?;
         if let Some(dir) = cache_dir {
             let _compiled_again_next_time = DiskEntry::new(&dir, engine, &entry.hash).store(&program);
         }
@@ -135,14 +144,14 @@ fn identify(path: &Path) -> Result<(Arc<CacheEntry>, Vec<u8>), Error> {
         return Ok((entry, Vec::new()));
     }
     let source = fs::read(path).map_err(failed)?;
-    let entry = find_or_insert(&source);
+    let entry = find_or_insert(b"", &source);
     *entry.file.lock() = version;
     Ok((entry, source))
 }
 
-/// Returns the cache entry for a program's content. A new entry evicts the least recently used ones.
-fn find_or_insert(source: &[u8]) -> Arc<CacheEntry> {
-    let hash = ring::digest::digest(&ring::digest::SHA256, source).as_ref().to_vec();
+/// Returns the cache entry for a program's content and the way to compile it. A new entry evicts the oldest ones.
+fn find_or_insert(variant: &[u8], source: &[u8]) -> Arc<CacheEntry> {
+    let hash = [ring::digest::digest(&ring::digest::SHA256, source).as_ref(), variant].concat();
     let mut cache = CACHE.lock();
     touch(&mut cache, &|entry| entry.hash == hash).unwrap_or_else(|| {
         let source_bytes = source.len() as u64;
@@ -169,14 +178,14 @@ fn touch(cache: &mut [Arc<CacheEntry>], matches: &dyn Fn(&CacheEntry) -> bool) -
     cache.last().cloned()
 }
 
-fn compile(engine: &Engine, source: &[u8], path: Option<&Path>) -> Result<Program, Error> {
+fn compile(engine: &Engine, source: &[u8], path: &Path) -> Result<Program, Error> {
     let source = source.strip_prefix("\u{feff}".as_bytes()).unwrap_or(source);
     if !source.starts_with(b"\0asm") && !matches!(source.trim_ascii_start().first(), Some(b'(' | b';')) {
         return Err(Error::NotWasm);
     }
     let mut builder = CodeBuilder::new(engine);
     let program = builder
-        .wasm_binary_or_text(source, path)
+        .wasm_binary_or_text(source, Some(path))
         .and_then(|builder| match builder.hint() {
             Some(CodeHint::Component) => builder.compile_component().map(Program::Component),
             _ => builder.compile_module().map(Program::Module),

@@ -14,7 +14,7 @@ use std::{
 
 const TICK: Duration = Duration::from_millis(10);
 
-/// The number of guests that are running.
+/// The number of guests that are being polled.
 static ACTIVE: AtomicUsize = AtomicUsize::new(0);
 static TICKER: OnceLock<Thread> = OnceLock::new();
 
@@ -43,14 +43,12 @@ impl Drop for ActiveGuard {
 /// Runs a future that calls guest code, and advances the epoch every 10 ms while it is being polled.
 pub async fn preemptible<F: Future>(guest: F) -> F::Output {
     let mut guest = pin!(guest);
-    poll_fn(|cx| interruptible(|| guest.as_mut().poll(cx))).await
-}
-
-/// Runs a function that calls guest code, and advances the epoch every 10 ms until it returns.
-pub fn interruptible<T>(guest: impl FnOnce() -> T) -> T {
-    if ACTIVE.fetch_add(1, Ordering::SeqCst) == 0 {
-        TICKER.get().inspect(|ticker| ticker.unpark());
-    }
-    let _guard = ActiveGuard;
-    guest()
+    poll_fn(|cx| {
+        if ACTIVE.fetch_add(1, Ordering::SeqCst) == 0 {
+            TICKER.get().inspect(|ticker| ticker.unpark());
+        }
+        let _guard = ActiveGuard;
+        guest.as_mut().poll(cx)
+    })
+    .await
 }

@@ -1,26 +1,31 @@
-//! The process's one WebAssembly engine, with its compilation caches and limits.
+//! The process's WebAssembly engines, with their compilation caches and limits.
 //!
 //! [`load`] compiles a file on a thread of its own. Create a store on [`engine`], give it a [`Limiter`], call
-//! `epoch_deadline_async_yield_and_update`, and run the guest inside [`preemptible`]. A synchronous guest uses
-//! `epoch_deadline_callback` and [`interruptible`] instead.
+//! `epoch_deadline_async_yield_and_update`, and run the guest inside [`preemptible`].
+//!
+//! A guest that has a thread to itself never has to yield, and runs faster without epochs. [`load_polled`] compiles it for
+//! [`polled_engine`], and another thread stops it through [`POLL_MEMORY_EXPORT`].
 //!
 //! # Cache format
 //!
-//! An entry is the file `v1-SOURCE-ENGINE.cwasm`. SOURCE is the SHA-256 of the program, and ENGINE identifies the
-//! wasmtime version, its settings and the CPU. The file holds wasmtime's artifact, then the little-endian CRC-32C of
+//! An entry is the file `v1-SOURCE-ENGINE.cwasm`. SOURCE is the SHA-256 of the program, followed by a version if
+//! it is polled. ENGINE identifies the wasmtime version, its settings and the CPU.
+//! The file holds wasmtime's artifact, then the little-endian CRC-32C of
 //! the file name and the artifact. Any entry may be deleted at any time.
 
 mod compile;
 mod disk_cache;
 mod epoch;
 mod limiter;
+mod poll;
 
 use std::{io, path::PathBuf, sync::LazyLock};
 
-pub use compile::{Program, load, load_bytes};
+pub use compile::{Program, load, load_polled};
 pub use disk_cache::default_cache_dir;
-pub use epoch::{interruptible, preemptible};
+pub use epoch::preemptible;
 pub use limiter::{Limiter, MemoryLimitError};
+pub use poll::{POLL_MEMORY_BYTES, POLL_MEMORY_EXPORT, START_EXPORT};
 use wasmtime::{Config, Engine};
 
 /// Native stack that a guest may use.
@@ -58,6 +63,15 @@ pub fn engine() -> Result<&'static Engine, Error> {
         let engine = Engine::new(&config).map_err(|error| format!("{error:#}"))?;
         epoch::start_ticker(engine.clone()).map_err(|error| error.to_string())?;
         Ok(engine)
+    });
+    ENGINE.as_ref().map_err(|error| Error::Engine(error.clone()))
+}
+
+/// Returns the engine of the modules from [`load_polled`], which the first call creates.
+pub fn polled_engine() -> Result<&'static Engine, Error> {
+    static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
+        // Inlining has to stay off: Cranelift could then merge a loop's poll with one of its caller.
+        Engine::new(Config::new().max_wasm_stack(GUEST_STACK_BYTES)).map_err(|error| format!("{error:#}"))
     });
     ENGINE.as_ref().map_err(|error| Error::Engine(error.clone()))
 }

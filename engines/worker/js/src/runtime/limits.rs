@@ -105,6 +105,8 @@ fn disarm_watchdog() {
     watchdog::set_deadline(None);
     if watchdog::is_abandoned() {
         OVERRUN.set(Some(HandlerError::CpuLimit));
+    } else if watchdog::has_interrupted_wasm() {
+        OVERRUN.set(overrun().or(Some(HandlerError::CpuLimit)));
     }
 }
 

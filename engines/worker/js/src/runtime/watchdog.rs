@@ -3,6 +3,8 @@
 //! QuickJS calls the interrupt handler once in 10,000 calls or branches, which takes minutes if each runs a slow
 //! built-in function. A thread cannot be stopped from outside, so it is abandoned: it runs on until that call, without
 //! its clients and its storage. The watchdog never touches QuickJS, only the [`Monitor`].
+//!
+//! WebAssembly has no interrupt handler. The watchdog stops it as soon as it sees that the limit has passed.
 
 use std::{
     cell::RefCell,
@@ -17,6 +19,7 @@ use qd_os::process::Stat;
 use rustix::{param::clock_ticks_per_second, process::Pid};
 
 use super::inbox::Replies;
+use crate::wasm::Interrupter;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The CPU time past the limit in which an isolate may still stop by itself, which gives the error a stack.
@@ -33,6 +36,8 @@ pub(super) struct Monitor {
     changed: Condvar,
     /// Changes only while `state` is locked and has a deadline.
     abandoned: tokio::sync::watch::Sender<bool>,
+    /// Used only while `state` is locked and has a deadline.
+    interrupter: Arc<Interrupter>,
 }
 
 #[derive(Default)]
@@ -72,12 +77,15 @@ impl Monitor {
         let mut state = self.state.lock();
         while !state.has_exited {
             if let Some((deadline, (id, stat))) = state.deadline.zip(self.thread.get())
-                && cpu_time(stat).is_some_and(|used| used.saturating_sub(deadline) > GRACE_TIME)
+                && let Some(excess) = cpu_time(stat).and_then(|used| used.checked_sub(deadline))
             {
-                self.abandoned.send_replace(true);
-                // On Linux this applies to one thread, which cannot exit while the lock is held.
-                let _ = rustix::process::setpriority_process(Some(*id), LOWEST_PRIORITY);
-                return Some(std::mem::take(&mut self.replies.lock()));
+                self.interrupter.interrupt();
+                if excess > GRACE_TIME {
+                    self.abandoned.send_replace(true);
+                    // On Linux this applies to one thread, which cannot exit while the lock is held.
+                    let _ = rustix::process::setpriority_process(Some(*id), LOWEST_PRIORITY);
+                    return Some(std::mem::take(&mut self.replies.lock()));
+                }
             }
             state.is_watchdog_idle = state.deadline.is_none();
             self.changed
@@ -114,6 +122,15 @@ pub(super) fn with_replies<T>(work: impl FnOnce(&mut Replies) -> T) -> T {
 
 pub(super) fn is_abandoned() -> bool {
     MONITOR.with_borrow(|monitor| *monitor.abandoned.borrow())
+}
+
+/// Returns the means by which the watchdog stops this thread's WebAssembly.
+pub(crate) fn interrupter() -> Arc<Interrupter> {
+    MONITOR.with_borrow(|monitor| Arc::clone(&monitor.interrupter))
+}
+
+pub(super) fn has_interrupted_wasm() -> bool {
+    MONITOR.with_borrow(|monitor| monitor.interrupter.has_interrupted())
 }
 
 /// Returns a future that completes if the calling thread is abandoned, for the host's end of a stream.

@@ -9,12 +9,12 @@ use super::{
     store::{Access, ITEM_BYTES, enter, reenter},
     value::{self, Reference},
 };
-use crate::runtime::is_over_limit;
+use crate::runtime::{is_over_limit, scope};
 
 /// Calls an exported function. Several results are returned as an array.
 pub(super) fn call<'js>(host: Object<'js>, index: usize, arguments: Vec<Value<'js>>) -> Result<Value<'js>> {
     enter(&host, "TypeError", |access| {
-        // Without this, a script that ignores the interruption would get a whole epoch for each further call.
+        // QuickJS checks the limits once in thousands of calls, which is too rare for slow ones.
         if is_over_limit() {
             return Err(wasmtime::Error::from(LimitError).into());
         }
@@ -22,7 +22,9 @@ pub(super) fn call<'js>(host: Object<'js>, index: usize, arguments: Vec<Value<'j
         let ty = function.ty(&access.store);
         let parameters = value::all_to_wasm(access, arguments, ty.params())?;
         let mut results = vec![Val::I32(0); ty.results().len()];
-        qd_wasm::interruptible(|| function.call(&mut access.store, &parameters, &mut results))?;
+        // A long call must not delay the responses that are ready.
+        scope::flush();
+        function.call(&mut access.store, &parameters, &mut results)?;
         match results.as_slice() {
             [] => Ok(Value::new_undefined(access.ctx())),
             [result] => value::to_js(access, result),

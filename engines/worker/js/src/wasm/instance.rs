@@ -23,9 +23,13 @@ pub(super) fn instantiate<'js>(host: Object<'js>, id: usize, imports: Vec<Object
         for (import, given) in module.imports().zip(&imports) {
             items.push(link(access, &import, given)?);
         }
-        let instance = qd_wasm::interruptible(|| Instance::new(&mut access.store, &module, &items))?;
+        let instance = Instance::new(&mut access.store, &module, &items)?;
+        access.make_interruptible(instance)?;
+        if let Some(start) = instance.get_func(&mut access.store, qd_wasm::START_EXPORT) {
+            start.call(&mut access.store, &[], &mut [])?;
+        }
         let mut indexes = Vec::new();
-        for export in module.exports() {
+        for export in module::own_exports(&module) {
             let item = instance.get_export(&mut access.store, export.name());
             let item = item.ok_or_else(|| Failure::message("WebAssembly export not found"))?;
             indexes.push(access.index_of(item)?);

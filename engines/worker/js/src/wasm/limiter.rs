@@ -9,8 +9,8 @@ use crate::runtime::{Reservation, is_over_limit, unreserved_memory};
 
 /// The largest `ArrayBuffer` of QuickJS.
 const MAX_BUFFER_BYTES: u64 = (1 << 31) - 1;
-/// The charge for the address space of a memory, which all Workers share. It allows 256 memories in 128 MiB.
-const MEMORY_OVERHEAD_BYTES: usize = 512 << 10;
+/// The charge for the address space of a memory, which all Workers share. It allows 512 memories in 128 MiB.
+const MEMORY_OVERHEAD_BYTES: usize = 256 << 10;
 /// A charge above every limit, which cannot overflow a sum.
 const MAX_CHARGE_BYTES: usize = usize::MAX / 4;
 

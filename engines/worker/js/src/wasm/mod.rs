@@ -1,4 +1,4 @@
-//! The `WebAssembly` API, on the process's wasmtime engine.
+//! The `WebAssembly` API, on wasmtime.
 //!
 //! wasmtime frees an instance only with its store, so each instance gets a store of its own, unless it imports a
 //! memory, table or global that already has one. A store is an object of `store.js`, which is called the host here. It
@@ -8,12 +8,14 @@
 mod exception;
 mod function;
 mod instance;
+mod interrupt;
 mod limiter;
 mod module;
 mod objects;
 mod store;
 mod value;
 
+pub(crate) use interrupt::Interrupter;
 pub(crate) use module::{WasmModule, forbid_compilation, permit_compilation};
 use rquickjs::{Object, Result, function::Func};
 
@@ -56,6 +58,7 @@ fn register(native: &Object<'_>) -> Result<()> {
 #[allow(unsafe_code)]
 pub(crate) unsafe fn clear() {
     module::clear();
+    crate::runtime::interrupter().reset();
     // SAFETY: the caller gives the same guarantee.
     unsafe { store::clear() };
 }

@@ -7,9 +7,9 @@ use std::{
     thread,
 };
 
-use qd_wasm::{Error, Program};
+use qd_wasm::{Error, POLL_MEMORY_EXPORT, START_EXPORT};
 use rquickjs::{Ctx, Exception, Function, Result, Value};
-use wasmtime::{ExternType, Module};
+use wasmtime::{ExportType, ExternType, Module};
 
 use crate::{
     WorkerConfig,
@@ -72,13 +72,10 @@ impl WasmModule {
     /// Waits for the machine code. Other threads compile it, so the Worker is not charged for that.
     fn compiled(&self) -> &std::result::Result<Module, String> {
         self.compiled.get_or_init(|| {
-            let program = qd_wasm::load_bytes(self.bytes.clone(), qd_wasm::default_cache_dir());
             let runtime = tokio::runtime::Builder::new_current_thread().build();
-            match runtime.map_err(|error| error.to_string())?.block_on(program) {
-                Ok(Program::Module(module)) => Ok(module),
-                Ok(Program::Component(_)) => Err("expected a core module, not a component".to_owned()),
-                Err(error) => Err(error.to_string()),
-            }
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            let module = qd_wasm::load_polled(self.bytes.clone(), qd_wasm::default_cache_dir());
+            runtime.block_on(module).map_err(|error| error.to_string())
         })
     }
 }
@@ -87,7 +84,7 @@ fn check(bytes: &[u8]) -> std::result::Result<(), Error> {
     if !bytes.starts_with(b"\0asm") {
         return Err(Error::Invalid("expected the magic number `\\0asm`".to_owned()));
     }
-    Module::validate(qd_wasm::engine()?, bytes).map_err(|error| Error::Invalid(format!("{error:#}")))
+    Module::validate(qd_wasm::polled_engine()?, bytes).map_err(|error| Error::Invalid(format!("{error:#}")))
 }
 
 /// Lets scripts compile from bytes until [`forbid_compilation`], if workerd would while the Worker starts.
@@ -159,11 +156,15 @@ pub(super) fn imports(ctx: Ctx<'_>, id: usize) -> Result<Vec<Vec<String>>> {
     Ok(rows.collect())
 }
 
+/// Returns a module's exports without those that were added to it for polling.
+pub(super) fn own_exports(module: &Module) -> impl Iterator<Item = ExportType<'_>> {
+    let is_own = |export: &ExportType<'_>| ![POLL_MEMORY_EXPORT, START_EXPORT].contains(&export.name());
+    module.exports().filter(is_own)
+}
+
 /// Returns `[name, kind]` for each export.
 pub(super) fn exports(ctx: Ctx<'_>, id: usize) -> Result<Vec<Vec<String>>> {
     let (module, _) = find(&ctx, id)?;
-    let rows = module
-        .exports()
-        .map(|export| Vec::from([export.name(), kind(&export.ty())].map(str::to_owned)));
+    let rows = own_exports(&module).map(|export| Vec::from([export.name(), kind(&export.ty())].map(str::to_owned)));
     Ok(rows.collect())
 }

@@ -14,14 +14,15 @@ use rquickjs::{
     qjs,
 };
 use rustc_hash::FxHashMap;
-use wasmtime::{AsContextMut, Extern, Memory, RootScope, Store, StoreContextMut, Tag, UpdateDeadline};
+use wasmtime::{AsContextMut, Extern, Instance, Memory, RootScope, Store, StoreContextMut, Tag};
 
 use super::{
     exception::{self, Failure, Outcome},
-    limiter::{LimitError, StoreLimiter},
+    interrupt::PollGuard,
+    limiter::StoreLimiter,
     value::{self, References},
 };
-use crate::runtime::{is_over_limit, scope};
+use crate::runtime::interrupter;
 
 /// The estimated size of an empty store.
 const STORE_BYTES: usize = 8 << 10;
@@ -70,6 +71,8 @@ pub(super) struct StoreData {
 }
 
 struct SharedStore {
+    /// Declared first, so that the guards are dropped before their memories.
+    polls: RefCell<Vec<PollGuard>>,
     /// `None` after [`clear`].
     store: RefCell<Option<Store<StoreData>>>,
     loan: Rc<Cell<Loan>>,
@@ -105,7 +108,7 @@ fn shared_store<'js>(host: &Object<'js>) -> Result<Rc<SharedStore>> {
 
 /// Returns the handle of a new store.
 pub(super) fn create(ctx: Ctx<'_>) -> Result<Class<'_, StoreHandle>> {
-    let engine = qd_wasm::engine().map_err(|error| Exception::throw_internal(&ctx, &error.to_string()))?;
+    let engine = qd_wasm::polled_engine().map_err(|error| Exception::throw_internal(&ctx, &error.to_string()))?;
     CONTEXT.set(Some(ctx.as_raw()));
     let mut limiter = StoreLimiter::new(engine);
     limiter
@@ -123,17 +126,11 @@ pub(super) fn create(ctx: Ctx<'_>) -> Result<Class<'_, StoreHandle>> {
     };
     let mut store = Store::new(engine, data);
     store.limiter(|data| &mut data.limiter);
-    store.set_epoch_deadline(1);
-    store.epoch_deadline_callback(|_| {
-        // A long turn must not delay the responses that are ready.
-        scope::flush();
-        if is_over_limit() {
-            return Err(LimitError.into());
-        }
-        Ok(UpdateDeadline::Continue(1))
+    let shared = Rc::new(SharedStore {
+        polls: RefCell::default(),
+        store: RefCell::new(Some(store)),
+        loan,
     });
-    let store = RefCell::new(Some(store));
-    let shared = Rc::new(SharedStore { store, loan });
     STORES.with_borrow_mut(|stores| {
         stores.retain(|store| store.strong_count() > 0);
         stores.push(Rc::downgrade(&shared));
@@ -149,6 +146,7 @@ pub(super) fn create(ctx: Ctx<'_>) -> Result<Class<'_, StoreHandle>> {
 pub(super) unsafe fn clear() {
     CONTEXT.set(None);
     for shared in STORES.take().iter().filter_map(Weak::upgrade) {
+        drop(shared.polls.take());
         drop(shared.store.take());
     }
 }
@@ -280,6 +278,20 @@ impl<'js> Access<'_, 'js> {
         let item = self.store.data().items.get(index).cloned();
         item.and_then(select)
             .ok_or_else(|| Failure::message("WebAssembly object not found"))
+    }
+
+    /// Lets the watchdog stop an instance.
+    #[allow(unsafe_code)]
+    pub(super) fn make_interruptible(&mut self, instance: Instance) -> Outcome<()> {
+        let memory = instance.get_memory(&mut self.store, qd_wasm::POLL_MEMORY_EXPORT);
+        let memory = memory.filter(|memory| memory.data_size(&self.store) == qd_wasm::POLL_MEMORY_BYTES);
+        let memory = memory.ok_or_else(|| Failure::message("the WebAssembly module cannot be interrupted"))?;
+        let shared = shared_store(&self.host)?;
+        // SAFETY: the size was checked, the memory cannot grow, and scripts never see it. It lives as long as the store,
+        // whose guards are dropped before it.
+        let guard = unsafe { PollGuard::new(interrupter(), memory.data_ptr(&self.store)) };
+        shared.polls.borrow_mut().push(guard);
+        Ok(())
     }
 
     /// Returns an `ArrayBuffer` over the bytes that a memory has now.

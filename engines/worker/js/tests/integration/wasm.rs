@@ -14,7 +14,8 @@ const PROGRAM: &str = r#"(module
     (func (export "call") (param externref) (result externref) (call $callback (local.get 0)))
     (func (export "load") (param i32) (result i32) (i32.load8_u (local.get 0)))
     (func (export "grow") (result i32) (memory.grow (i32.const 1)))
-    (func (export "spin") (loop (br 0)))
+    (func (export "spin") (loop (loop (br 0))))
+    (func $tail (export "tail") (return_call $tail))
     (func (export "fill") (loop (drop (memory.grow (i32.const 16))) (br 0))))"#;
 
 /// Returns a Worker in which `create(callback)` returns the exports of a new instance of [`PROGRAM`].
@@ -26,6 +27,10 @@ fn source(body: &str) -> String {
          {}",
         script(body)
     )
+}
+
+fn set_short_cpu_limit(config: &mut WorkerConfig) {
+    config.limits.cpu = Duration::from_millis(300);
 }
 
 fn with_small_memory(body: &str) -> TestWorker {
@@ -75,11 +80,24 @@ fn only_top_level_code_compiles_from_bytes_and_only_from_its_date() {
 
 #[test]
 fn an_endless_loop_stops_at_the_cpu_limit_and_cannot_be_caught() {
-    let body =
-        "if (request.url.endsWith('/spin')) for (;;) try { create(() => create().spin()).call() } catch {} return 1";
-    let worker = TestWorker::with(&source(body), |config| config.limits.cpu = Duration::from_millis(300)).unwrap();
-    assert_eq!(worker.send(get("/spin")).err(), Some(HandlerError::CpuLimit));
-    assert_eq!(worker.text("/"), "1");
+    for name in ["spin", "tail"] {
+        let endless = format!("for (;;) try {{ create(() => create().{name}()).call() }} catch {{}}");
+        let body = format!("if (request.url.endsWith('/spin')) {endless} return 1");
+        let worker = TestWorker::with(&source(&body), set_short_cpu_limit).unwrap();
+        assert_eq!(worker.send(get("/spin")).err(), Some(HandlerError::CpuLimit));
+        // The message for an abandoned thread has no stack.
+        worker.wait_for_log("worker.js:");
+        assert_eq!(worker.text("/"), "1");
+    }
+}
+
+#[test]
+fn an_endless_start_function_fails_the_load() {
+    let bytes = wat::parse_str("(module (func $start (loop (br 0))) (start $start))").unwrap();
+    let source = format!("new WebAssembly.Instance(new WebAssembly.Module(new Uint8Array({bytes:?})))");
+    let error = TestWorker::with(&source, set_short_cpu_limit).err().unwrap();
+    assert!(error.message.contains("300 ms while loading"), "{error}");
+    assert!(error.location.is_some(), "{error}");
 }
 
 #[test]

@@ -1,0 +1,160 @@
+//! Rewrites a module so that another thread can stop it, for guests that never have to resume.
+//!
+//! An epoch check may call the host, so Cranelift keeps a loop's variables on the stack around it. That makes tight
+//! loops up to 2.7 times slower. A poll only reads a byte and traps if it is set. The bytes are in a memory that is
+//! added after the module's own, so no index changes.
+
+use wasm_encoder::{BlockType, Encode, ExportKind, InstructionSink, MemArg, MemoryType, SectionId};
+use wasmparser::{BinaryReader, FunctionBody, Operator, Result, Validator, WasmFeatures};
+
+/// The name under which a polled module exports the memory that it polls. Setting all its bytes stops the instance.
+pub const POLL_MEMORY_EXPORT: &str = "qd:poll";
+/// The size of that memory.
+pub const POLL_MEMORY_BYTES: usize = 1 << 16;
+/// The name under which a polled module exports its start function, if it has one. The host has to call it.
+pub const START_EXPORT: &str = "qd:start";
+
+/// Part of the cache key. Change it with the output of [`instrument`].
+pub(crate) const VERSION: &[u8] = b"polled-1";
+
+const HEADER_BYTES: usize = 8;
+/// The sections that follow the memory section. Those from the fourth on also follow the export section.
+const LATER_SECTIONS: [SectionId; 8] = [
+    SectionId::Tag,
+    SectionId::Global,
+    SectionId::Export,
+    SectionId::Start,
+    SectionId::Element,
+    SectionId::DataCount,
+    SectionId::Code,
+    SectionId::Data,
+];
+
+struct Section {
+    id: u8,
+    content: Vec<u8>,
+}
+
+/// Validates a core module, and adds a poll to each loop and to each function that calls another.
+pub(crate) fn instrument(source: &[u8]) -> Result<Vec<u8>> {
+    let types = Validator::new_with_features(WasmFeatures::WASM3).validate_all(source)?;
+    let memory_index = types.as_ref().memory_count();
+    let mut reader = BinaryReader::new(source, 0);
+    let mut module = reader.read_bytes(HEADER_BYTES)?.to_vec();
+    let mut sections = Vec::new();
+    let mut start = None;
+    while !reader.eof() {
+        let id = reader.read_u8()?;
+        let mut content = reader.read_reader()?;
+        if id == u8::from(SectionId::Start) {
+            start = Some(content.read_var_u32()?);
+        } else if id == u8::from(SectionId::Code) {
+            let content = instrument_code(content, memory_index)?;
+            sections.push(Section { id, content });
+        } else {
+            let content = content.read_bytes(content.bytes_remaining())?.to_vec();
+            sections.push(Section { id, content });
+        }
+    }
+
+    let memory = MemoryType {
+        minimum: 1,
+        maximum: Some(1),
+        memory64: false,
+        shared: false,
+        page_size_log2: None,
+    };
+    append(&mut sections, SectionId::Memory, &LATER_SECTIONS, &[&memory])?;
+    let mut export = |name: &str, kind: ExportKind, index: u32| {
+        let fields: [&dyn Encode; 3] = [&name, &kind, &index];
+        append(&mut sections, SectionId::Export, &LATER_SECTIONS[3..], &fields)
+    };
+    export(POLL_MEMORY_EXPORT, ExportKind::Memory, memory_index)?;
+    // Instantiation would run the start function before the host has the memory with which to stop it.
+    if let Some(function) = start {
+        export(START_EXPORT, ExportKind::Func, function)?;
+    }
+
+    for section in sections {
+        module.push(section.id);
+        section.content.as_slice().encode(&mut module);
+    }
+    Ok(module)
+}
+
+/// Adds an entry to a section. A missing section is inserted before the first of `successors`.
+fn append(sections: &mut Vec<Section>, id: SectionId, successors: &[SectionId], fields: &[&dyn Encode]) -> Result<()> {
+    let id = u8::from(id);
+    let is_later = |section: &Section| successors.iter().any(|later| u8::from(*later) == section.id);
+    let position = sections
+        .iter()
+        .position(|section| section.id == id || is_later(section));
+    let position = position.unwrap_or(sections.len());
+    if sections.get(position).is_none_or(|section| section.id != id) {
+        sections.insert(position, Section { id, content: vec![0] });
+    }
+    let mut entries = BinaryReader::new(&sections[position].content, 0);
+    let mut content = Vec::new();
+    (entries.read_var_u32()? + 1).encode(&mut content);
+    content.extend_from_slice(entries.read_bytes(entries.bytes_remaining())?);
+    for field in fields {
+        field.encode(&mut content);
+    }
+    sections[position].content = content;
+    Ok(())
+}
+
+fn instrument_code(mut section: BinaryReader<'_>, memory_index: u32) -> Result<Vec<u8>> {
+    let mut content = Vec::new();
+    let count = section.read_var_u32()?;
+    count.encode(&mut content);
+    for _ in 0..count {
+        let body = FunctionBody::new(section.read_reader()?);
+        instrument_function(&body, memory_index)?
+            .as_slice()
+            .encode(&mut content);
+    }
+    Ok(content)
+}
+
+fn instrument_function(body: &FunctionBody<'_>, memory_index: u32) -> Result<Vec<u8>> {
+    let mut operators = body.get_operators_reader()?;
+    let entry = operators.original_position();
+    let mut positions = Vec::new();
+    let mut has_call = false;
+    while !operators.eof() {
+        match operators.read()? {
+            Operator::Loop { .. } => positions.push(operators.original_position()),
+            Operator::Call { .. }
+            | Operator::CallIndirect { .. }
+            | Operator::CallRef { .. }
+            | Operator::ReturnCall { .. }
+            | Operator::ReturnCallIndirect { .. }
+            | Operator::ReturnCallRef { .. } => has_call = true,
+            _ => {}
+        }
+    }
+    if has_call {
+        positions.insert(0, entry);
+    }
+
+    let source = body.as_bytes();
+    let mut output = Vec::with_capacity(source.len());
+    let mut copied = 0;
+    for (index, position) in positions.into_iter().enumerate() {
+        let end = position - body.range().start;
+        output.extend_from_slice(&source[copied..end]);
+        copied = end;
+        // Each poll reads a byte of its own. Cranelift would replace a second load of one byte with the first's result.
+        let address = MemArg {
+            offset: (index % POLL_MEMORY_BYTES) as u64,
+            align: 0,
+            memory_index,
+        };
+        let mut code = InstructionSink::new(&mut output);
+        code.i32_const(0).i32_load8_u(address);
+        code.if_(BlockType::Empty).unreachable().end();
+    }
+    output.extend_from_slice(&source[copied..]);
+    Ok(output)
+}
