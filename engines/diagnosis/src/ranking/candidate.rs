@@ -83,11 +83,6 @@ impl Candidate {
         self.condition().is_down || self.condition().endpoint.is_some()
     }
 
-    /// Returns whether it only reports harm that is over.
-    pub(super) fn is_ended_notice(&self) -> bool {
-        self.step.until.is_some() && self.step.severity < Severity::Warn
-    }
-
     /// Returns whether it could harm a service of its host without being on that service's path.
     pub(super) fn is_shared(&self) -> bool {
         let entity = &self.step.entity;

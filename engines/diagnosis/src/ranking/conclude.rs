@@ -109,7 +109,7 @@ impl Ranking<'_> {
             let symptom = symptom.take();
             let belongs_to_cause = |other: &mut Candidate| {
                 // Harm that is over explains its own traces, and no state that still holds.
-                if symptom.is_none() && cause.is_ended_notice() {
+                if cause.has(Trait::Over) {
                     return other.is_from_log || other.step.until.is_some();
                 }
                 symptom.is_some() && other.strength < Strength::Likely

@@ -35,11 +35,13 @@ pub(crate) enum Trait {
     Backlog,
     /// Its service is started again and again, so a brief look may see it in any state.
     Restarts,
+    /// It reports earlier harm, and explains none of the present.
+    Over,
 }
 
 use Trait::{
-    Backlog, Blocks, Delays, General, Load, LoggedLate, MayBeBlocked, MayBeIntended, Ordinary, Queue, Quoted, Restarts,
-    Restates, Root, SlowsAll, Vague,
+    Backlog, Blocks, Delays, General, Load, LoggedLate, MayBeBlocked, MayBeIntended, Ordinary, Over, Queue, Quoted,
+    Restarts, Restates, Root, SlowsAll, Vague,
 };
 
 /// The rule of a symptom for which no cause was found.
@@ -71,6 +73,7 @@ const TABLE: &[(&str, &[Trait])] = &[
     ("dns-failure", &[General]),
     ("error-page", &[Quoted]),
     ("failed-calls", &[General]),
+    ("failures-ended", &[Over]),
     ("file-error", &[Root]),
     ("guest-console", &[Quoted]),
     ("guest-disk", &[Root]),

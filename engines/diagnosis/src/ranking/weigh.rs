@@ -13,6 +13,9 @@ pub(super) fn against_symptom(
     symptom: &Symptom,
 ) -> Option<Strength> {
     let hop = candidate.step.hop;
+    if candidate.has(Trait::Over) {
+        return None;
+    }
     if candidate.has(Trait::Backlog) {
         // Tasks that wait make no request fail.
         return Some(Strength::Possible);
@@ -68,7 +71,7 @@ fn limit(candidate: &Candidate, path: &Path<'_>, symptom: &Symptom) -> Strength 
 pub(super) fn without_symptom(candidate: &Candidate, path: &Path<'_>) -> Option<Severity> {
     let hop = path.hop(candidate.step.hop).filter(|_| !path.is_aside(Some(0)))?;
     let (is_entry, is_checked) = (hop.caller.is_none(), !candidate.is_passive);
-    if candidate.step.until.is_some() && path.is_serving() || candidate.is_ended_notice() {
+    if candidate.step.until.is_some() && path.is_serving() || candidate.has(Trait::Over) {
         return Some(Severity::Info);
     }
     match (candidate.harm, candidate.strength) {

@@ -144,6 +144,15 @@ fn a_state_that_has_ended_is_information_while_requests_succeed() {
 }
 
 #[test]
+fn an_outage_that_is_over_explains_no_present_harm() {
+    let mut ended = state(0, "requests failed earlier", Strength::Confirmed);
+    if let Detail::Condition(condition) = &mut ended.detail {
+        std::sync::Arc::make_mut(condition).rule = "failures-ended".to_owned();
+    }
+    assert_eq!(cause([ended]), NO_CAUSE);
+}
+
+#[test]
 fn a_repeated_error_belongs_to_its_server_and_another_one_does_not() {
     let server = || line(2, "table is missing", REQUESTS, |_| {});
     let own = line(1, "query failed", REQUESTS, |_| {});

@@ -172,7 +172,8 @@ impl<'a> Context<'a, '_> {
         let requests = symptom.map_or(&self.traffic.last_tries, |symptom| &symptom.requests);
         let onset = symptom.and_then(|symptom| symptom.since);
         let is_at_onset = |onset: Timestamp| group.count_in(onset.before(MAX_LEAD)..onset.after(MAX_LEAD)) > 0;
-        let has_ceased = symptom.is_none() && group.times.len() > 1 && self.has_ended_with_outage(entry);
+        // A part of the configuration that was declined is logged once, and stays so.
+        let has_ceased = symptom.is_none() && !group.wording.is_declined && self.has_ended_with_outage(entry);
         let circumstances = [
             (Mark::Startup, self.is_startup(group, entry)),
             (Mark::AtOnset, onset.is_some_and(is_at_onset)),
@@ -210,10 +211,12 @@ impl<'a> Context<'a, '_> {
         })
     }
 
-    /// Returns whether a message's latest entry came with the last failures of an outage that is over.
+    /// Returns whether a message's latest entry was logged during an outage that is over.
     fn has_ended_with_outage(&self, entry: &LogEntry) -> bool {
         let ended = self.traffic.ended.as_ref().zip(entry.time);
-        ended.is_some_and(|(ended, time)| time.since(ended.until).max(ended.until.since(time)) <= MAX_ERROR_OFFSET)
+        ended.is_some_and(|(ended, time)| {
+            (ended.since.before(MAX_ERROR_OFFSET)..=ended.until.after(MAX_ERROR_OFFSET)).contains(&time)
+        })
     }
 
     /// Returns whether other work has succeeded after this failed. One client may be refused while others log in.

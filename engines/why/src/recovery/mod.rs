@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Entity, Fact, Text, text};
+use qd_diagnosis::{Fact, Text, text};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 
 use crate::{
     logs::ServiceLog,
-    path::{Path, is_same_address},
+    path::{Hop, Path, is_same_address},
     scene::Scene,
     suspect::{Harm, Strength, Suspect},
     symptom::{Logged, MAX_COMPARED, MAX_ERROR_OFFSET, RECENT, by_method, failures},
@@ -49,15 +49,22 @@ pub(crate) struct EndedFailures {
 
 impl EndedFailures {
     /// Returns the fact about the service at the start of the path.
-    pub(crate) fn to_fact(&self, entry: Entity) -> Fact {
+    pub(crate) fn to_fact(&self, entry: &Hop) -> Fact {
         let times = if self.count == 1 { "time" } else { "times" };
         let mut summary = text!("Ended: {} ({} {})", self.text.clone(), self.count, times);
         if let Some(repair) = &self.repair {
             summary = text!("{}; {}", summary, repair.clone());
         }
-        let mut suspect = Suspect::new("failures-ended", entry, Harm::Failure, Strength::Confirmed, summary)
-            .with_advice(text!("Next: `qd why --since 1h` examines them."));
+        let mut suspect = Suspect::new(
+            "failures-ended",
+            entry.entity(),
+            Harm::Failure,
+            Strength::Confirmed,
+            summary,
+        )
+        .with_advice(text!("Next: `qd why --since 1h` examines them."));
         suspect.condition.severity = Severity::Info;
+        suspect.condition.service_name = entry.service.as_ref().map(|service| service.name().to_owned());
         suspect.claim.hop = Some(0);
         suspect.since = Some(self.since);
         let mut fact = suspect.into_fact(self.until);

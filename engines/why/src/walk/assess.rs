@@ -141,10 +141,8 @@ impl Walk<'_> {
             symptom.main_source.clone_from(&traffic.main_source);
             facts.push(Fact::new(entry.entity(), self.start, Detail::Symptom(symptom)));
         }
-        if let Some((ended, entry)) = traffic.ended.as_ref().zip(self.path.hops.first())
-            && traffic.symptom.is_none()
-        {
-            facts.push(ended.to_fact(entry.entity()));
+        if let Some((ended, entry)) = traffic.ended.as_ref().zip(self.path.hops.first()) {
+            facts.push(ended.to_fact(entry));
         }
         for mut suspect in self.investigation.results().suspects {
             add_changes(scene, &mut suspect, self.start);

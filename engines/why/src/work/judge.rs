@@ -61,7 +61,7 @@ pub(super) struct Circumstances {
 pub(super) struct LoggedWork {
     /// The harm, and the lines that it counts.
     pub(super) failing: Option<(Symptom, FailedWork)>,
-    /// That harm, if its steady lines have ceased in a log that has no successes. It is over if the work goes on.
+    /// The steady failures that have ceased, in a log that has no successes. They are over if the work goes on.
     pub(super) ceased: Option<EndedFailures>,
     /// The number of recent successes.
     pub(super) succeeded: usize,
@@ -111,8 +111,13 @@ pub(super) fn judge(all: &[Attempt<'_>], circumstances: Circumstances) -> Logged
     };
     let last_success = all.iter().rfind(|attempt| attempt.kind == AttemptKind::Success);
     let hides_successes = circumstances.may_hide_successes && last_success.is_none();
+    let ceased = match &failures {
+        _ if !hides_successes => None,
+        Some(failures) => ceased(&failures.attempts, now),
+        None => ceased(&local_refusals(&attempts, now), now),
+    };
     LoggedWork {
-        ceased: (failures.as_ref().filter(|_| hides_successes)).and_then(|failures| failures.ceased(now)),
+        ceased,
         failing: failures.map(|failures| failures.into_symptom(now)),
         succeeded: recent.clone().filter(|attempt| attempt.is_success()).count(),
         failed: recent.filter(|attempt| is_failed(attempt)).count(),
@@ -133,19 +138,6 @@ struct Failures<'a> {
 }
 
 impl Failures<'_> {
-    fn ceased(&self, now: Timestamp) -> Option<EndedFailures> {
-        let times = Vec::from_iter(self.attempts.iter().map(|attempt| attempt.time));
-        let (since, last) = (*times.first()?, self.attempts.last()?);
-        have_ceased(&times, now).then(|| EndedFailures {
-            text: text!("{subject} logged {}", qd_host_rules::gist(&last.entry.message)),
-            count: times.len(),
-            since,
-            until: last.time,
-            repair: None,
-            is_confirmed: false,
-        })
-    }
-
     fn into_symptom(self, now: Timestamp) -> (Symptom, FailedWork) {
         // An error beside a known failure is its reason or its effect, and is weighed as any other line.
         let has_stated = self.attempts.iter().any(|attempt| attempt.kind != AttemptKind::Error);
@@ -168,6 +160,20 @@ impl Failures<'_> {
         let lines = commonest.iter().map(|attempt| attempt.entry.message.text.clone());
         (symptom, FailedWork(lines.collect()))
     }
+}
+
+/// Returns some failures as ended, if they came steadily and have stayed away.
+fn ceased(attempts: &[&Attempt<'_>], now: Timestamp) -> Option<EndedFailures> {
+    let times = Vec::from_iter(attempts.iter().map(|attempt| attempt.time));
+    let (first, last) = (attempts.first()?, attempts.last()?);
+    have_ceased(&times, now).then(|| EndedFailures {
+        text: text!("{subject} logged {}", qd_host_rules::gist(&last.entry.message)),
+        count: attempts.len(),
+        since: first.time,
+        until: last.time,
+        repair: None,
+        is_confirmed: false,
+    })
 }
 
 /// Returns the number of failures, in which an error beside a known failure does not count again.
@@ -247,12 +253,17 @@ fn failure_share<'a>(outcomes: &[&'a Attempt<'a>], now: Timestamp) -> Option<Fai
     })
 }
 
-/// Returns the refusals that a state of this machine causes, if they recur now. Other clients may succeed meanwhile.
-fn refused_for_local_reason<'a>(attempts: &[&'a Attempt<'a>], now: Timestamp) -> Option<Failures<'a>> {
+/// Returns the recent refusals that a state of this machine causes.
+fn local_refusals<'a>(attempts: &[&'a Attempt<'a>], now: Timestamp) -> Vec<&'a Attempt<'a>> {
     let is_counted = |attempt: &&Attempt<'_>| {
         attempt.kind == AttemptKind::Refusal && attempt.time >= now.before(RECENT) && is_local_refusal(attempt.entry)
     };
-    let refusals = Vec::from_iter(attempts.iter().copied().filter(is_counted));
+    attempts.iter().copied().filter(is_counted).collect()
+}
+
+/// Returns those refusals, if they recur now. Other clients may succeed meanwhile.
+fn refused_for_local_reason<'a>(attempts: &[&'a Attempt<'a>], now: Timestamp) -> Option<Failures<'a>> {
+    let refusals = local_refusals(attempts, now);
     let (first, last) = (refusals.first()?.time, refusals.last()?.time);
     let interval = last.since(first).checked_div(u32::try_from(refusals.len() - 1).ok()?)?;
     let continues = now.since(last) <= MAX_REFUSAL_DELAY.max(interval * MAX_MISSED_INTERVALS);
