@@ -95,14 +95,12 @@ fn current() -> Interface {
         });
         add(&mut all, "qd search", flags);
     }
-    let firecracker = house.path().join("firecracker");
-    std::os::unix::fs::symlink(qd(), &firecracker).unwrap();
-    let help = std::process::Command::new(firecracker).arg("--help").output().unwrap();
-    add(
-        &mut all,
-        "firecracker",
-        parse_help(&String::from_utf8_lossy(&help.stdout)).1,
-    );
+    for program in ["firecracker", "turbo"] {
+        let link = house.path().join(program);
+        std::os::unix::fs::symlink(qd(), &link).unwrap();
+        let help = std::process::Command::new(link).arg("--help").output().unwrap();
+        add(&mut all, program, parse_help(&String::from_utf8_lossy(&help.stdout)).1);
+    }
 
     for action in qd_mux::registry() {
         add(&mut all, "actions", [action.name]);

@@ -60,7 +60,7 @@ async fn run_plugin(plugin: &ExecConfig, user: &mut Value) -> Result<Option<Time
     } else {
         ""
     };
-    let failure = |cause: String| Error::Credentials(format!("plugin `{program}` {}{note}", cause.trim_end()));
+    let failure = |cause: String| Error::Credentials(format!("plugin `{program}`{note} {}", cause.trim_end()));
     let mut request =
         json!({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": {"interactive": false}});
     if let Some(cluster) = &plugin.cluster {
