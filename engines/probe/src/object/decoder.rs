@@ -85,9 +85,10 @@ impl Decoder {
 
     /// Returns the record of an event of a ring buffer, or of a perf buffer if it has a CPU.
     pub(super) fn event(&mut self, map: &str, data: &[u8], cpu: Option<u32>) -> Record {
-        let mut fields = raw_fields(map, Some(data), cpu);
         if map == LOG_MAP {
             if let Some(log) = aya_log::decode(data) {
+                // The hex is left out, since it would carry the message past redaction.
+                let mut fields = raw_fields(map, None, cpu);
                 fields.extend([
                     ("event", "log".into()),
                     ("text", log.message.into()),
@@ -110,6 +111,7 @@ impl Decoder {
         };
         let id = self.maps.get(map).and_then(|types| types.value);
         let text = id.and_then(|id| self.event_text(id, data, padding));
+        let mut fields = raw_fields(map, Some(data), cpu);
         fields.extend([("event", event.into()), ("text", text.into())]);
         record(Severity::Info, fields)
     }
