@@ -42,7 +42,7 @@ pub(crate) fn redact(json: &[u8], found: &[Span], is_secret_key: &dyn Fn(&str) -
                 out.extend(replace(bytes, &whole_escapes(bytes, clip(spans, string.clone()))));
             }
             if !is_key {
-                after_value = &found[found.partition_point(|span| span.start < string.end)..];
+                after_value = &found[found.partition_point(|span| span.start <= string.end)..];
             }
             out.extend(json.get(string.end));
             at = string.end + 1;

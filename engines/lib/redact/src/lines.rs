@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use crate::{MARKER, Redactor, Span, clip, json, merge, replace};
 
+/// The number of times that the rest of a row is scanned again. The limit keeps the time linear.
+const MAX_RESCANS: usize = 8;
+
 /// The secrets of a text whose lines are redacted one by one.
 #[derive(Debug)]
 pub struct LineSecrets<'a> {
@@ -15,22 +18,25 @@ impl Redactor {
     /// Finds the secrets of a text, including those of several lines.
     #[must_use]
     pub fn by_line<'a>(&self, text: &'a [u8]) -> LineSecrets<'a> {
+        let found = merge(self.find_after_markers(text, MAX_RESCANS));
+        LineSecrets { text, found }
+    }
+
+    /// As [`Redactor::find`], but a cell that is already redacted does not take the next cells of its row with it.
+    fn find_after_markers(&self, text: &[u8], rescans: usize) -> Vec<Span> {
         let mut found = Vec::new();
         for span in self.find(text) {
-            // A table's cell that is already redacted must not take the next columns with it.
-            match text[span.clone()].strip_prefix(MARKER.as_bytes()) {
-                Some(columns) if columns.starts_with(b"  ") => {
+            let is_next_cell = |rest: &&[u8]| [&b"  "[..], b"\t", b","].iter().any(|gap| rest.starts_with(gap));
+            match text[span.clone()].strip_prefix(MARKER.as_bytes()).filter(is_next_cell) {
+                Some(cells) if rescans > 0 => {
                     let start = span.start + MARKER.len();
-                    let later = self.find(columns).into_iter();
+                    let later = self.find_after_markers(cells, rescans - 1).into_iter();
                     found.extend(later.map(|secret| start + secret.start..start + secret.end));
                 }
                 _ => found.push(span),
             }
         }
-        LineSecrets {
-            text,
-            found: merge(found),
-        }
+        found
     }
 }
 
@@ -97,6 +103,8 @@ mod tests {
             redact(r#"{"command":"psql password='plum4711","pid":7}"#),
             r#"{"command":"psql password='[redacted]","pid":7}"#
         );
+        let twice = r#"{"body":"-----BEGIN PRIVATE KEY-----","log":"-----BEGIN PRIVATE KEY-----"}"#;
+        assert_eq!(redact(twice), twice);
     }
 
     #[test]
@@ -113,5 +121,7 @@ mod tests {
             redact("Cookie: [redacted]  12  token=plum4711\n"),
             "Cookie: [redacted]  12  token=[redacted]\n"
         );
+        let row = "a,token=[redacted],b,Cookie: [redacted],200\n";
+        assert_eq!(redact(row), row);
     }
 }

@@ -1,6 +1,9 @@
 //! The line-by-line interface for `qd-logs-view`, which indexes blocks of a file in any order. Other crates use
 //! [`crate::Scanner`].
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use crate::Entry;
 pub use crate::entry::fields::is_time_or_level;
 pub use crate::entry::{EntryParts, parse_line};
@@ -31,6 +34,16 @@ pub mod records {
 /// Returns whether a line, without its wrapper, has the shape of a line of a stack trace.
 pub fn is_trace_line(format: &crate::Format, line: &[u8]) -> bool {
     format.is_trace_line(line)
+}
+
+/// Returns whether a header or the user's pattern names a format's fields, so that a line alone does not.
+pub fn has_unlabelled_fields(format: &crate::Format) -> bool {
+    format.has_unlabelled_fields()
+}
+
+/// Returns the name and span of each of a format's own fields in a line. A header has none.
+pub fn field_spans<'a>(format: &'a crate::Format, line: &'a str) -> Vec<(Cow<'a, str>, Range<usize>)> {
+    format.field_spans(line)
 }
 
 /// Returns whether the entry's fields have been parsed already.

@@ -6,8 +6,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use qd_logs_entry::internal::decode;
-use qd_redact::Redactor;
+use qd_logs_entry::Format;
+use qd_logs_entry::internal::{decode, field_spans};
+use qd_redact::{MARKER, Redactor, is_secret_field};
 
 use crate::split::Split;
 use crate::store::Store;
@@ -24,7 +25,7 @@ impl View {
     }
 }
 
-/// The end of a redacted line, as an index into the redacted bytes and into the original ones.
+/// The end of a redacted part, as an index into the redacted bytes and into the original ones.
 #[derive(Debug, Clone, Copy)]
 struct Shift {
     redacted: u32,
@@ -65,11 +66,49 @@ impl OffsetMap {
 fn visible_lines(split: &Split) -> Vec<Range<usize>> {
     let mut ranges = Vec::from_iter(split.lines.iter().map(|line| line.start as usize..line.end as usize));
     let mut start = split.lines.last().map_or(split.data.len(), |line| line.next as usize);
-    for line in split.data[start..].split_inclusive(|byte| *byte == b'\n') {
-        ranges.push(start..start + line.len());
-        start += line.len();
+    for line in split.data[start..].split(|byte| *byte == b'\n') {
+        ranges.push(start..start + line.trim_ascii_end().len());
+        start += line.len() + 1;
     }
     ranges
+}
+
+/// A line, or a part of one, that is redacted by itself.
+struct Part {
+    range: Range<usize>,
+    /// Whether it is a column whose name announces a secret.
+    is_secret: bool,
+}
+
+/// Splits a line of `text` at its secret columns and at the separators of CSV, which become line feeds. A secret in
+/// one cell would otherwise take the following cells with it.
+fn split_columns(format: &Format, text: &mut [u8], line: Range<usize>, parts: &mut Vec<Part>) {
+    // Spans must be those of the bytes, even if they are not UTF-8.
+    let to_ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { 'x' };
+    let ascii = String::from_iter(text[line.clone()].iter().map(to_ascii));
+    let mut columns = field_spans(format, &ascii);
+    columns.sort_by_key(|(_, span)| span.start);
+    let mut start = line.start;
+    let mut add = |range, is_secret| parts.push(Part { range, is_secret });
+    for (name, span) in columns {
+        let cell = line.start + span.start..line.start + span.end;
+        if cell.start < start {
+            continue;
+        }
+        // W3C's logs have `cs(Cookie)`, and `-` for no value.
+        let value = &text[cell.clone()];
+        if value != b"-" && is_secret_field(name.trim_end_matches(')'), value) {
+            add(start..cell.start, false);
+            add(cell.clone(), true);
+            start = cell.end;
+        }
+        if cell.end < line.end && matches!(text[cell.end], b',' | b';') {
+            text[cell.end] = b'\n';
+            add(start..cell.end, false);
+            start = cell.end + 1;
+        }
+    }
+    add(start..line.end, false);
 }
 
 /// Replaces the secrets in a split of `store`.
@@ -81,18 +120,28 @@ pub(crate) fn redact(split: &mut Split, store: &Store, redactor: &Redactor) -> i
     let mut text = vec![0; context];
     store.read_at(&mut text, split.offset - context as u64)?;
     text.extend_from_slice(&split.data);
+    let mut parts = Vec::new();
+    let column_format = store.column_format.load();
+    for line in visible_lines(split) {
+        let range = context + line.start..context + line.end;
+        match column_format.as_deref() {
+            Some(format) => split_columns(format, &mut text, range, &mut parts),
+            None => parts.push(Part { range, is_secret: false }),
+        }
+    }
     let secrets = redactor.by_line(&text);
     let (mut data, mut copied) = (Vec::new(), 0);
-    for line in visible_lines(split) {
-        let Some(redacted) = secrets.redact(context + line.start..context + line.end) else {
+    for Part { range, is_secret } in parts {
+        let whole = is_secret.then(|| MARKER.as_bytes().to_vec());
+        let Some(redacted) = whole.or_else(|| secrets.redact(range.clone())) else {
             continue;
         };
-        data.extend_from_slice(&split.data[copied..line.start]);
+        data.extend_from_slice(&split.data[copied..range.start - context]);
         data.extend(redacted);
-        copied = line.end;
+        copied = range.end - context;
         split.shifts.0.push(Shift {
             redacted: data.len() as u32,
-            original: line.end as u32,
+            original: copied as u32,
         });
     }
     if copied == 0 {

@@ -1,6 +1,9 @@
 //! Samples a source, to detect its formats.
 
-use qd_logs_entry::internal::{Profile, SampleLine, SourceSettings, detect};
+use std::sync::Arc;
+
+use qd_logs_entry::Format;
+use qd_logs_entry::internal::{Profile, SampleLine, SourceSettings, detect, has_unlabelled_fields};
 
 use crate::split::Split;
 use crate::store::Store;
@@ -14,6 +17,14 @@ const SAMPLE_BYTES: u64 = 8 << 10;
 
 /// Returns the profile of a store of `len` bytes. Parts that cannot be read are left out here, and reported by the index.
 pub(crate) fn profile(store: &Store, len: u64, reading: &SourceSettings) -> Profile {
+    if store.redactor.is_some() {
+        let head = Vec::from_iter(Split::read_original(store, 0..HEAD_BYTES, len));
+        let original = detect_in(&head, store, reading);
+        let is_used = |format: &&Format| original.names.iter().any(|name| name == format.name());
+        let mut used = original.formats.iter().filter(is_used);
+        let unlabelled = used.find(|format| has_unlabelled_fields(format));
+        store.column_format.store(unlabelled.cloned().map(Arc::new));
+    }
     let mut splits = Vec::new();
     let mut sampled = 0;
     for place in 0..=SAMPLES {
@@ -24,6 +35,10 @@ pub(crate) fn profile(store: &Store, len: u64, reading: &SourceSettings) -> Prof
         }
         sampled = end;
     }
+    detect_in(&splits, store, reading)
+}
+
+fn detect_in(splits: &[Split], store: &Store, reading: &SourceSettings) -> Profile {
     let lines = splits.iter().flat_map(|split| {
         split.lines.iter().map(|line| SampleLine {
             text: split.text(line),

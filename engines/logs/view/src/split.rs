@@ -53,8 +53,17 @@ fn line_end(data: &[u8], mut from: usize) -> Option<(usize, usize)> {
 }
 
 impl Split {
-    /// Reads the lines that start in `range` of a store of `len` bytes.
+    /// Reads the lines that start in `range` of a store of `len` bytes, and redacts them if the store requires it.
     pub(crate) fn read(store: &Store, range: Range<u64>, len: u64) -> io::Result<Split> {
+        let mut split = Split::read_original(store, range, len)?;
+        if let Some(redactor) = &store.redactor {
+            redaction::redact(&mut split, store, redactor)?;
+        }
+        Ok(split)
+    }
+
+    /// As [`Split::read`], without redaction.
+    pub(crate) fn read_original(store: &Store, range: Range<u64>, len: u64) -> io::Result<Split> {
         let offset = range.start.saturating_sub(HOLE as u64);
         let mut split = Split {
             data: Vec::new(),
@@ -92,9 +101,6 @@ impl Split {
                 });
             }
             start = next;
-        }
-        if let Some(redactor) = &store.redactor {
-            redaction::redact(&mut split, store, redactor)?;
         }
         Ok(split)
     }

@@ -75,6 +75,8 @@ pub(crate) struct Store {
     pub spill: Option<Spill>,
     /// The rules by which its lines are redacted as they are split.
     pub redactor: Option<Redactor>,
+    /// The format whose columns are redacted by their names. It is detected in the original bytes.
+    pub column_format: arc_swap::ArcSwapOption<qd_logs_entry::Format>,
 }
 
 impl Drop for Store {
@@ -195,6 +197,7 @@ impl Store {
             modified: AtomicI64::new(modified(&meta)),
             spill: None,
             redactor: unpacking.redactor,
+            column_format: Default::default(),
         }))
     }
 
@@ -256,6 +259,7 @@ impl Store {
             holes: Holes::default(),
             spill: Some(spill),
             redactor,
+            column_format: Default::default(),
         });
         let mut output = SpoolWriter {
             store: Arc::downgrade(&store),

@@ -236,6 +236,16 @@ impl Columns {
         Some(Lookup::Found(self.value(line, column, cell), &line[cell.span.clone()]))
     }
 
+    /// Returns the name and span of each cell of a row.
+    pub(super) fn spans(&self, line: &[u8]) -> Vec<(Cow<'_, str>, std::ops::Range<usize>)> {
+        if self.is_filler(line) {
+            return Vec::new();
+        }
+        let row = self.row(line);
+        let named = self.names.iter().zip(&row);
+        named.map(|(name, cell)| (name.into(), cell.span.clone())).collect()
+    }
+
     pub(super) fn fields<'a>(&self, line: &'a str) -> Parsed<'a> {
         let row = self.row(line.as_bytes());
         let named = self.names.iter().zip(&row).enumerate().take(MAX_FIELDS);

@@ -335,6 +335,23 @@ impl Format {
             .unwrap_or(Lookup::NeedsParse)
     }
 
+    /// Returns whether a header or the user's pattern names the fields, so that a line alone does not.
+    pub(crate) fn has_unlabelled_fields(&self) -> bool {
+        matches!(
+            self.0.family,
+            Family::Csv(_) | Family::Template(_) | Family::User(_) | Family::W3c(_)
+        )
+    }
+
+    /// Returns the name and span of each of the format's own fields in a line. A header has none.
+    pub(crate) fn field_spans<'a>(&'a self, line: &'a str) -> Vec<(Cow<'a, str>, std::ops::Range<usize>)> {
+        if let Family::Csv(columns) = &self.0.family {
+            return columns.spans(line.as_bytes());
+        }
+        let fields = self.parse_clean(line).unwrap_or_default().fields.into_iter();
+        fields.filter_map(|field| Some((field.name, field.span?))).collect()
+    }
+
     /// Parses a line into fields and message. A line that does not match the format is all message.
     pub fn parse<'a>(&self, line: &'a str) -> Parsed<'a> {
         let whole = |line: &str| Parsed {
