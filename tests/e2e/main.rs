@@ -96,6 +96,7 @@ mod proxy_cache;
 mod proxy_paths;
 mod proxy_streams;
 mod proxy_worker;
+mod redact;
 mod resting;
 mod robustness;
 mod row_redraw;

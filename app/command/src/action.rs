@@ -228,6 +228,8 @@ fn check_guards(words: &[String]) -> Result<(), Failure> {
         Action::DumpScreen { path: Some(_), .. } | Action::Console(ConsoleOp::Export { .. }) => {
             guard::check_output(&subject, Output::Exact)
         }
+        // A screen cuts and wraps secrets, and shows values without their names.
+        Action::DumpScreen { .. } => guard::check_output(&subject, Output::Interactive),
         _ => Ok(()),
     }
 }

@@ -108,14 +108,23 @@ fn next_argument(text: Text<'_>, word: &Word<'_>) -> Option<usize> {
         at = text.skip(at + 1, is_newline);
         at = text.skip(at + usize::from(text.has(at, "> ")), is_blank);
     }
+    let next_item = next_yaml_item(text, word);
+    at = next_item.unwrap_or(at);
     let first = text.at(at + usize::from(is_quote(text.at(at))));
     // Help texts put several blanks between a flag and its description.
     let is_adjacent = if is_listed {
         is_quote(text.at(at))
     } else {
-        at == end + 1 || is_continued
+        at == end + 1 || is_continued || next_item.is_some()
     };
     (is_adjacent && !b"-<>|[\r\n".contains(&first)).then_some(at)
+}
+
+/// Returns where the next item of a YAML list starts, if the word is a flag and a whole item.
+fn next_yaml_item(text: Text<'_>, word: &Word<'_>) -> Option<usize> {
+    let is_item = word.start >= 2 && text.has(word.start - 2, "- -") && is_newline(text.at(word.end));
+    let dash = is_item.then(|| text.skip(word.end, |b| b.is_ascii_whitespace()))?;
+    text.has(dash, "- ").then_some(dash + 2)
 }
 
 /// Returns where the value of one of `flags` starts.

@@ -126,7 +126,10 @@ pub(crate) fn redact(split: &mut Split, store: &Store, redactor: &Redactor) -> i
         let range = context + line.start..context + line.end;
         match column_format.as_deref() {
             Some(format) => split_columns(format, &mut text, range, &mut parts),
-            None => parts.push(Part { range, is_secret: false }),
+            None => parts.push(Part {
+                range,
+                is_secret: false,
+            }),
         }
     }
     let secrets = redactor.by_line(&text);

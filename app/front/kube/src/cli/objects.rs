@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, collections::HashMap};
 
-use qd_command::{Failure, output};
+use qd_command::{Failure, ResultExt, output};
 use qd_kube::{Description, Manifest, Operation, Reply, Selection, format_age, parse_quantity, to_yaml};
 use qd_os::text::escape_line;
 use serde_json::{Value, json};
@@ -41,10 +41,23 @@ pub(super) fn sort(items: &mut [Manifest], path: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Redacts objects under `qd --redact`. In YAML, the lines of a command's arguments would lack their context.
+fn redact(items: &mut [Manifest]) -> Result<(), Failure> {
+    let Some(redactor) = qd_command::redact::redactor() else {
+        return Ok(());
+    };
+    for item in items {
+        let redacted = redactor.json(item.json.to_string().as_bytes(), &|_| false);
+        item.json = serde_json::from_slice(&redacted.unwrap_or_default()).context("cannot redact the object")?;
+    }
+    Ok(())
+}
+
 /// Prints one named object, or else a `List`, as kubectl does.
 pub(super) fn print(cluster: &Cluster, args: &KubeArgs, selection: &Selection) -> Result<(), Failure> {
     let found = cluster.wait(qd_kube::fetch_manifests(&cluster.client, selection))?;
     let mut items = found.items;
+    redact(&mut items)?;
     if items.is_empty() {
         check_errors(&found.errors)?;
     }
@@ -85,7 +98,7 @@ pub(super) fn describe(args: &KubeArgs, operands: &[String]) -> Result<(), Failu
         ));
     }
     let (selection, cluster) = (args.selection(operands)?, Cluster::connect(args)?);
-    let found = cluster.require(&selection).or_else(|failure| {
+    let mut found = cluster.require(&selection).or_else(|failure| {
         // kubectl takes a name that no object has as a prefix.
         let [kind, prefix] = operands else { return Err(failure) };
         let mut all = cluster
@@ -94,6 +107,7 @@ pub(super) fn describe(args: &KubeArgs, operands: &[String]) -> Result<(), Failu
         all.retain(|item| !kind.contains('/') && item.object.name.starts_with(prefix));
         if all.is_empty() { Err(failure) } else { Ok(all) }
     })?;
+    redact(&mut found)?;
     let mut errors = Vec::new();
     for (index, item) in found.iter().enumerate() {
         match cluster.run(&item.object, Operation::Describe) {
