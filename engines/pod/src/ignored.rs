@@ -52,13 +52,17 @@ const APPLIED_BY_CLUSTER: &[Field] = &[
     ("resources", "requests", &[]),
 ];
 
-/// Returns a warning that names the pod's fields without effect, if it has any.
-pub(crate) fn warning(pod: &Pod, has_cluster: bool) -> Option<String> {
+/// Returns a warning that names the pod's fields without effect, if it has any. `node` is the runner's name.
+pub(crate) fn warning(pod: &Pod, node: &str, has_cluster: bool) -> Option<String> {
     let mut fields = NEVER_APPLIED.to_vec();
     if !has_cluster {
         fields.extend(APPLIED_BY_CLUSTER);
     }
-    let (spec, mut paths) = (serde_json::to_value(&pod.spec).ok()?, Vec::new());
+    let mut spec = pod.spec.clone()?;
+    // The runner fills in its own name.
+    spec.node_name.take_if(|name| name.as_str() == node);
+    let spec = serde_json::to_value(spec).ok()?;
+    let mut paths = Vec::new();
     collect(&fields, "spec", "spec", &spec, &mut paths);
     paths.sort();
     (!paths.is_empty()).then(|| format!("unsupported fields have no effect: {}", paths.join(", ")))
@@ -93,6 +97,7 @@ mod tests {
     fn fields_without_effect_are_named_unless_they_have_their_default() {
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": {
             "dnsPolicy": "ClusterFirst",
+            "nodeName": "edge",
             "terminationGracePeriodSeconds": 60,
             "nodeSelector": {"disk": "ssd"},
             "containers": [{"name": "a", "securityContext": {"runAsUser": 7, "readOnlyRootFilesystem": true}}],
@@ -103,11 +108,13 @@ mod tests {
         }});
         let pod: Pod = serde_json::from_value(pod).unwrap();
         assert_eq!(
-            warning(&pod, true).unwrap(),
+            warning(&pod, "edge", true).unwrap(),
             "unsupported fields have no effect: spec.containers.0.securityContext.runAsUser, \
              spec.terminationGracePeriodSeconds, spec.volumes.1.secret.defaultMode"
         );
-        assert!(warning(&pod, false).unwrap().contains("spec.nodeSelector"));
-        assert_eq!(warning(&Pod::default(), false), None);
+        let standalone = warning(&pod, "edge", false).unwrap();
+        assert!(standalone.contains("spec.nodeSelector") && !standalone.contains("nodeName"));
+        assert!(warning(&pod, "other", false).unwrap().contains("spec.nodeName"));
+        assert_eq!(warning(&Pod::default(), "edge", false), None);
     }
 }

@@ -272,7 +272,8 @@ impl PodRun {
             return pending().await;
         }
         // Only a pod from a manifest file has a directory.
-        if let Some(message) = crate::ignored::warning(&snapshot.pod, self.base_dir.is_none()) {
+        let has_cluster = self.base_dir.is_none();
+        if let Some(message) = crate::ignored::warning(&snapshot.pod, &self.shared.config.node_name, has_cluster) {
             self.emitter.event(Severity::Warn, "UnsupportedField", &message).await;
         }
         let (mut projector, backoff) = (Projector::default(), self.shared.config.backoff);
