@@ -80,7 +80,7 @@ pub(super) const RULES: &[Rule] = &[
     changes("pod", "node run"),
 
     // Virtual machines.
-    reads("vm", ". definition inspect logs ls metrics snapshot-list"),
+    reads("vm", "definition inspect logs ls metrics snapshot-list"),
     changes("vm", "api autostart kill pause reboot reset restart resume setmem setvcpus start stop"),
     changes("vm", "snapshot snapshot-create snapshot-delete snapshot-revert"),
     changes("vm", "console demo jail jailed linux restore run").interactive(),
@@ -122,7 +122,7 @@ pub(super) const RULES: &[Rule] = &[
     reads("kv redis", "describe get scan").exact_with(&["hex"]),
     changes("kv redis", "delete delete-matching expire failover kill-client kill-script persist put replicaof"),
     changes("kv redis", "reset-slowlog rewrite-aof save unpause"),
-    reads("kv redis config", ". get"),
+    reads("kv redis config", "get"),
     changes("kv redis config", "rewrite set"),
 ];
 
