@@ -281,6 +281,8 @@ def probes() -> None:
     sample("probe signal", "-- sh -c 'trap : USR1; kill -USR1 $$'")
     sample("probe tcp", "-- curl -so /dev/null --noproxy '*' http://127.0.0.1:8000/")
     sample("probe object", f"--list {ROOT}/engines/probe/tests/objects/counter.bpf.o")
+    classifier = f"{ROOT}/engines/probe/tests/objects/classifier.bpf.o --attach report=lo:egress"
+    follow("probe object", classifier, lambda: get(8000), "log_target", "key_text")
     follow("probe xdp", "lo", lambda: get(8000), "8000")
     follow("probe block", "", lambda: run("dd", "if=/dev/zero", "of=block", "count=1", "conv=fsync"), "{")
     sample("probe profile", "-n 2 -F 499 -- sh -c 'while :; do :; done'")
