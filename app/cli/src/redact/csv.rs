@@ -37,11 +37,16 @@ pub(super) fn redact(csv: &[u8], redactor: &Redactor) -> Vec<u8> {
         let (content, separator) = text.split_at(text.trim_end_matches([',', '\r', '\n']).len());
         let quoted = content.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let value = quoted.map_or(Cow::Borrowed(content), |inner| inner.replace("\"\"", "\"").into());
-        match redactor.text(&value) {
-            Cow::Borrowed(_) => out.extend_from_slice(cell),
-            Cow::Owned(redacted) if quoted.is_none() => out.extend((redacted + separator).bytes()),
-            Cow::Owned(redacted) => out.extend(format!("\"{}\"{separator}", redacted.replace('"', "\"\"")).bytes()),
+        let secrets = redactor.by_line(value.as_bytes());
+        let Some(redacted) = secrets.redact(0..value.len()) else {
+            out.extend_from_slice(cell);
+            continue;
+        };
+        let mut redacted = String::from_utf8_lossy(&redacted).into_owned();
+        if quoted.is_some() {
+            redacted = format!("\"{}\"", redacted.replace('"', "\"\""));
         }
+        out.extend((redacted + separator).bytes());
     }
     out
 }
@@ -57,6 +62,12 @@ mod tests {
             String::from_utf8(redact(csv.as_bytes(), &Redactor::default())).unwrap(),
             "password=[redacted],200,\"a,\n\"\"token\"\": \"\"[redacted]\"\"\"\r\nCookie: [redacted],,7\r\n"
         );
+    }
+
+    #[test]
+    fn a_redacted_cell_stays_as_it_is() {
+        let csv = b"\"a,token=[redacted],200\",1\r\n";
+        assert_eq!(redact(csv, &Redactor::default()), csv);
     }
 
     #[test]
