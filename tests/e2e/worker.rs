@@ -390,3 +390,43 @@ fn data_commands_use_no_other_database_than_the_named_one() {
     }
     assert_eq!(fs::read_to_string(house.path().join("backup.sql")).unwrap(), "kept");
 }
+
+#[test]
+fn workers_call_each_other_up_to_a_depth() {
+    let house = House::new();
+    let script = "import { WorkerEntrypoint } from 'cloudflare:workers';
+      export default class extends WorkerEntrypoint {
+        async count(left) { return left === 1 ? 1 : 1 + await this.env.OTHER.count(left - 1); }
+        async fetch(request) {
+          return new Response(await this.count(Number(request.url.split('/').pop())).catch(String));
+        }
+      }";
+    for (name, other) in [("ping", "pong"), ("pong", "ping")] {
+        let services = format!("services = [{{ binding = 'OTHER', service = '{other}' }}]");
+        house.file(&format!("{name}/wrangler.toml"), &format!("name = '{name}'\nmain = 'a.js'\n{services}"));
+        house.file(&format!("{name}/a.js"), script);
+    }
+    let error = house.fails(&["worker", "dev", "--port=0", "ping"], 1);
+    assert!(error.contains("the Worker `pong`: not found; add --service"), "{error}");
+    let (_dev, at) = Dev::start(&house, "ping --service pong");
+    assert_eq!(body(at, "/32"), "32");
+    assert!(body(at, "/33").contains("depth limit exceeded"));
+}
+
+#[test]
+fn a_socket_needs_the_same_permission_as_fetch() {
+    let (house, allowed, other) = (House::new(), Origin::new(200, 0), Origin::new(200, 0));
+    let script = r"import { connect } from 'cloudflare:sockets';
+      async function statusLine(address) {
+        const socket = connect(address);
+        await socket.writable.getWriter().write('GET / HTTP/1.1\r\nHost: test\r\n\r\n');
+        return new TextDecoder().decode((await socket.readable.getReader().read()).value);
+      }
+      export default { fetch: async ({ url }) => new Response(await statusLine(url.split('/').pop()).catch(String)) };";
+    house.file("app.js", script);
+    let (_dev, at) = Dev::start(&house, &format!("--allow-fetch {} app.js", allowed.at));
+    assert!(body(at, &format!("/{}", allowed.at)).starts_with("HTTP/1.1 200"));
+    let refusal = body(at, &format!("/{}", other.at));
+    assert!(refusal.contains(&format!("add --allow-fetch {}", other.at)), "{refusal}");
+    assert_eq!(other.served(), 0);
+}

@@ -1,0 +1,128 @@
+//! Cron triggers, Hyperdrive and the keys that are not applied. `tests/real/worker_services.py` compares service
+//! bindings and sockets with workerd.
+
+use std::time::SystemTime;
+
+use jiff::{SignedDuration, Timestamp};
+use qd_worker::Project;
+use serde_json::json;
+
+use crate::harness::{Client, Dir, SHOW_ENV};
+
+fn with_trigger(cron: &str) -> Dir {
+    let config = format!("main = 'a.js'\ntriggers.crons = ['{cron}']");
+    Dir::new(&[("wrangler.toml", &config), ("a.js", SHOW_ENV)])
+}
+
+#[test]
+fn triggers_are_due_as_on_cloudflare() {
+    // August 2026 starts on a Saturday and ends on a Monday.
+    let start: Timestamp = "2026-08-01T00:00:00Z".parse().unwrap();
+    for (cron, expected) in [
+        ("0 17 * * 1", "02 17:00,09 17:00,16 17:00,23 17:00,30 17:00"),
+        ("*/25 3 1 * *", "01 03:00,01 03:25,01 03:50"),
+        ("5 23-1 2 aug *", "02 00:05,02 01:05,02 23:05"),
+        ("0 0 1 sep *", ""),
+        ("0 0 L * *", "31 00:00"),
+        ("0 0 L-2W * *", "28 00:00"),
+        ("0 0 1W * *", "03 00:00"),
+        ("0 0 16W * *", "17 00:00"),
+        ("0 0 * * friL", "28 00:00"),
+        ("0 0 4 * 2#2", "04 00:00,10 00:00"),
+    ] {
+        let dir = with_trigger(cron);
+        let project = Project::read(&dir.settings("", None)).unwrap();
+        let minutes = (0..31 * 24 * 60).map(|minute| start + SignedDuration::from_mins(minute));
+        let due = minutes.filter(|time| project.triggers()[0].is_due(SystemTime::from(*time)));
+        let due = Vec::from_iter(due.map(|time| time.strftime("%d %H:%M").to_string()));
+        assert_eq!(due.join(","), expected, "{cron}");
+    }
+}
+
+#[test]
+fn an_invalid_trigger_is_refused_only_when_triggers_fire() {
+    let dir = with_trigger("0 0 * * 0");
+    let expected = "wrangler.toml:2:19: invalid cron trigger `0 0 * * 0`: invalid day of the week `0`: expected 1-7";
+    let mut settings = dir.settings("", None);
+    let warnings = qd_worker::check(&settings).unwrap().warnings;
+    assert!(warnings[0].contains("do not fire until you turn them on"), "{warnings:?}");
+    assert_eq!(dir.relative(&warnings[1]), expected);
+    settings.fires_triggers = true;
+    assert_eq!(qd_worker::check(&settings).err().unwrap().to_string(), expected);
+}
+
+#[test]
+fn a_request_runs_the_scheduled_handler_only_if_that_is_turned_on() {
+    let script = "export default { scheduled({ cron, scheduledTime }, env, ctx) {
+        ctx.waitUntil(scheduler.wait(1).then(() => {
+            console.log(cron, scheduledTime);
+            if (cron === 'bad') throw new Error('on purpose');
+        }));
+    } };";
+    let dir = Dir::new(&[("a.js", script)]);
+    let path = "/cdn-cgi/handler/scheduled?cron=*+*+*+*+*&time=60000";
+    assert!(dir.start("a.js", None).try_get(path).is_err());
+    let mut settings = dir.settings("a.js", None);
+    settings.serves_scheduled = true;
+    let client = Client::start(settings);
+    assert_eq!(client.get(path), "ok");
+    assert_eq!(client.get("/__scheduled?cron=bad"), "exception");
+    let log = client.log();
+    for expected in ["* * * * * 60000", "for `* * * * *` finished", "on purpose", "for `bad` failed"] {
+        assert!(log.contains(expected), "{expected}: {log}");
+    }
+}
+
+#[test]
+fn hyperdrive_is_its_connection_string_and_no_message_has_the_password() {
+    let config = |url: &str| format!("main = 'a.js'\n[[hyperdrive]]\nbinding = 'DB'\nlocalConnectionString = '{url}'");
+    let script = "export default { fetch(request, { DB }) {
+        console.log(DB, DB.connectionString);
+        return Response.json(DB);
+    } };";
+    let url = "postgres://ada:z%2Fq@db.test/shop";
+    let dir = Dir::new(&[("wrangler.toml", &config(url)), ("a.js", script)]);
+    let client = dir.start("", None);
+    let expected = json!({
+        "connectionString": url, "host": "db.test", "port": 5432, "user": "ada", "password": "z/q", "database": "shop",
+    });
+    assert_eq!(client.json(), expected);
+    let log = client.log();
+    assert!(log.contains("db.test") && !log.contains("z/q") && !log.contains("z%2Fq"), "{log}");
+
+    dir.write("wrangler.toml", &config("http://ada:hunter2@db.test"));
+    let error = dir.error("", None);
+    assert!(error.contains("invalid connection string") && !error.contains("hunter2"), "{error}");
+    dir.write(".dev.vars", "CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_DB=mysql://ada@other.test/shop");
+    assert_eq!(dir.start("", None).json()["port"], 3306);
+}
+
+#[test]
+fn keys_that_are_not_applied_are_named() {
+    let config = "main = 'a.js'\nobservability.enabled = true\nlimits.subrequests = 5\nlimits.cpu_sm = 5\n\
+                  otlp.binding = 'O'\ndev.inspector_port = 9229\n[env.test]";
+    let dir = Dir::new(&[("wrangler.toml", config), ("a.js", SHOW_ENV)]);
+    let warnings = |env| qd_worker::check(&dir.settings("", env)).unwrap().warnings.join("\n");
+    let deployment = "are unsupported and have no effect: `observability`, `dev.inspector_port`";
+    for expected in [
+        deployment,
+        "`limits.subrequests` is unsupported",
+        "`otlp` is unsupported",
+        "unknown key `limits.cpu_sm`",
+    ] {
+        assert!(warnings(None).contains(expected), "{expected}: {}", warnings(None));
+    }
+    assert!(warnings(Some("test")).contains(deployment));
+}
+
+#[test]
+fn a_binding_to_the_worker_itself_has_rpc() {
+    let config = "name = 'app'\nmain = 'a.js'\nservices = [{ binding = 'SELF', service = 'app' }]";
+    let script = "import { WorkerEntrypoint } from 'cloudflare:workers';
+        export default class extends WorkerEntrypoint {
+            apply(callback) { return callback(20); }
+            async fetch() { return Response.json(await this.env.SELF.apply((value) => value + 1)); }
+        }";
+    let dir = Dir::new(&[("wrangler.toml", config), ("a.js", script)]);
+    assert_eq!(dir.start("", None).json(), 21);
+}
