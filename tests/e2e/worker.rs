@@ -403,7 +403,10 @@ fn workers_call_each_other_up_to_a_depth() {
       }";
     for (name, other) in [("ping", "pong"), ("pong", "ping")] {
         let services = format!("services = [{{ binding = 'OTHER', service = '{other}' }}]");
-        house.file(&format!("{name}/wrangler.toml"), &format!("name = '{name}'\nmain = 'a.js'\n{services}"));
+        house.file(
+            &format!("{name}/wrangler.toml"),
+            &format!("name = '{name}'\nmain = 'a.js'\n{services}"),
+        );
         house.file(&format!("{name}/a.js"), script);
     }
     let error = house.fails(&["worker", "dev", "--port=0", "ping"], 1);
@@ -427,6 +430,9 @@ fn a_socket_needs_the_same_permission_as_fetch() {
     let (_dev, at) = Dev::start(&house, &format!("--allow-fetch {} app.js", allowed.at));
     assert!(body(at, &format!("/{}", allowed.at)).starts_with("HTTP/1.1 200"));
     let refusal = body(at, &format!("/{}", other.at));
-    assert!(refusal.contains(&format!("add --allow-fetch {}", other.at)), "{refusal}");
+    assert!(
+        refusal.contains(&format!("add --allow-fetch {}", other.at)),
+        "{refusal}"
+    );
     assert_eq!(other.served(), 0);
 }

@@ -178,6 +178,7 @@ FILES = {
     "terminal": [("web.kdl", "kdl")],
     "vm": [("vm.json", "json")],
     "workers": [("hello.js", "js"), ("wrangler.toml", "toml"), ("edge.yaml", "yaml")],
+    "workers-services": [("prices.js", "js"), ("prices.toml", "toml"), ("shop.js", "js"), ("shop.toml", "toml")],
 }
 
 

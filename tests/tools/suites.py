@@ -172,6 +172,7 @@ SUITES = [
         Suite("worker-ordinary", f"{REAL}/worker_ordinary.py", programs=("node",), needs_root=True),
         Suite("worker-node", f"{REAL}/worker_node.py", programs=("node",), needs_root=True),
         Suite("worker-durable", f"{REAL}/worker_durable.py", programs=("node",), needs_root=True),
+        Suite("worker-services", f"{REAL}/worker_services.py", programs=("node", "openssl", "pg_ctlcluster"), needs_root=True),
         isolated("worker-wasi", ("node",)),
     ], files=("tests/real/workers/*",), installs=("workerd",)),
     *covering(fronts("plugin"), [

@@ -101,7 +101,7 @@ fn unsupported_imports_are_refused_by_name() {
     }
     dir.write(
         "b.ts",
-        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:sockets'\nimport 'absent'",
+        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:email'\nimport 'absent'",
     );
     let error = dir.error("b.ts", None);
     for expected in [
@@ -111,11 +111,11 @@ fn unsupported_imports_are_refused_by_name() {
     ] {
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    dir.write("b.ts", "\nimport 'cloudflare:sockets'");
+    dir.write("b.ts", "\nimport 'cloudflare:email'");
     let error = dir.error("b.ts", None);
     assert_eq!(
         error,
-        "b.ts:2:8: cannot import `cloudflare:sockets`: the module is unsupported"
+        "b.ts:2:8: cannot import `cloudflare:email`: the module is unsupported"
     );
 }
 

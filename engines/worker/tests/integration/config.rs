@@ -87,13 +87,13 @@ fn jsonc_keeps_strings_and_positions() {
 
 #[test]
 fn unsupported_bindings_are_refused_by_name() {
-    let text = "main = 'a.js'\nqueues = { producers = [] }\n[[r2_buckets]]\nbinding = 'B'\n[[hyperdrive]]\n\
+    let text = "main = 'a.js'\nqueues = { producers = [] }\n[[r2_buckets]]\nbinding = 'B'\n[[vectorize]]\n\
                 binding = 'D'\n[env.plain]\n";
     let dir = Dir::new(&[("wrangler.toml", text), ("a.js", SHOW_ENV)]);
     assert_eq!(
         dir.error("", None),
         "wrangler.toml:3:3: `r2_buckets` (R2) is unsupported\n\
-         wrangler.toml:5:3: `hyperdrive` is unsupported"
+         wrangler.toml:5:3: `vectorize` is unsupported"
     );
     assert_eq!(dir.start("", Some("plain")).json(), json!({}));
 }
@@ -109,7 +109,7 @@ fn ignored_settings_are_reported_and_a_build_command_is_not_run() {
         "did you mean `kv_namespaces`",
         "`url_original`",
         "`build.command`",
-        "`triggers`",
+        "`triggers.crons`",
     ] {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }

@@ -49,11 +49,11 @@ fn a_generated_file_applies_with_the_projects_own_secrets_and_data() {
 }
 
 #[test]
-fn a_worker_can_bind_itself_but_no_other() {
+fn a_worker_can_bind_itself_but_no_remote_one() {
     let config = "name = 'app'\nmain = 'a.js'\nassets.directory = 'public'\n\
                   services = [{ binding = 'SELF', service = 'app' }]\n\
                   [env.good]\nservices = [{ binding = 'SELF', service = 'app-good' }]\n\
-                  [env.bad]\nservices = [{ binding = 'SELF', service = 'app' }]";
+                  [env.bad]\nservices = [{ binding = 'SELF', service = 'app', remote = true }]";
     let script = "export default { async fetch(request, env) {
         const path = new URL(request.url).pathname;
         if (path === '/echo') return new Response(await request.text());
@@ -69,7 +69,7 @@ fn a_worker_can_bind_itself_but_no_other() {
     );
     assert_eq!(
         dir.error("", Some("bad")),
-        "wrangler.toml:8:25: `SELF` in `services` is unsupported: `app` is another Worker"
+        "wrangler.toml:8:25: `remote` of `SELF` in `services` is unsupported"
     );
 }
 

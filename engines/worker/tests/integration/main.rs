@@ -9,3 +9,4 @@ mod durable;
 mod generated;
 mod harness;
 mod reload;
+mod services;

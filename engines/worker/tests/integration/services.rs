@@ -45,7 +45,10 @@ fn an_invalid_trigger_is_refused_only_when_triggers_fire() {
     let expected = "wrangler.toml:2:19: invalid cron trigger `0 0 * * 0`: invalid day of the week `0`: expected 1-7";
     let mut settings = dir.settings("", None);
     let warnings = qd_worker::check(&settings).unwrap().warnings;
-    assert!(warnings[0].contains("do not fire until you turn them on"), "{warnings:?}");
+    assert!(
+        warnings[0].contains("do not fire until you turn them on"),
+        "{warnings:?}"
+    );
     assert_eq!(dir.relative(&warnings[1]), expected);
     settings.fires_triggers = true;
     assert_eq!(qd_worker::check(&settings).err().unwrap().to_string(), expected);
@@ -68,7 +71,12 @@ fn a_request_runs_the_scheduled_handler_only_if_that_is_turned_on() {
     assert_eq!(client.get(path), "ok");
     assert_eq!(client.get("/__scheduled?cron=bad"), "exception");
     let log = client.log();
-    for expected in ["* * * * * 60000", "for `* * * * *` finished", "on purpose", "for `bad` failed"] {
+    for expected in [
+        "* * * * * 60000",
+        "for `* * * * *` finished",
+        "on purpose",
+        "for `bad` failed",
+    ] {
         assert!(log.contains(expected), "{expected}: {log}");
     }
 }
@@ -88,12 +96,21 @@ fn hyperdrive_is_its_connection_string_and_no_message_has_the_password() {
     });
     assert_eq!(client.json(), expected);
     let log = client.log();
-    assert!(log.contains("db.test") && !log.contains("z/q") && !log.contains("z%2Fq"), "{log}");
+    assert!(
+        log.contains("db.test") && !log.contains("z/q") && !log.contains("z%2Fq"),
+        "{log}"
+    );
 
     dir.write("wrangler.toml", &config("http://ada:hunter2@db.test"));
     let error = dir.error("", None);
-    assert!(error.contains("invalid connection string") && !error.contains("hunter2"), "{error}");
-    dir.write(".dev.vars", "CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_DB=mysql://ada@other.test/shop");
+    assert!(
+        error.contains("invalid connection string") && !error.contains("hunter2"),
+        "{error}"
+    );
+    dir.write(
+        ".dev.vars",
+        "CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_DB=mysql://ada@other.test/shop",
+    );
     assert_eq!(dir.start("", None).json()["port"], 3306);
 }
 

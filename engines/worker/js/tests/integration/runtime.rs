@@ -85,9 +85,9 @@ fn load_errors_name_the_place() {
         ("\n\n  null.x;", "lib.js:3:", "TypeError"),
         ("\nimport fs from 'node:fs';", "lib.js:2:16: ", "need `nodejs_compat`"),
         (
-            "import 'cloudflare:sockets';",
+            "import 'cloudflare:email';",
             "lib.js:1:8: ",
-            "`cloudflare:sockets`: the module is unsupported",
+            "`cloudflare:email`: the module is unsupported",
         ),
         ("import 'hono';", "lib.js:1:8: ", "esbuild"),
         ("import './missing.js';", "lib.js:1:8: ", "not found"),
