@@ -37,10 +37,12 @@ fn an_environment_inherits_main_but_not_vars() {
     }
     assert_eq!(dir.start("", Some("staging")).json(), json!({"MODE": "staging"}));
     assert_eq!(dir.start("", Some("bare")).json(), json!({}));
-    assert!(warnings(&dir, None).is_empty());
+    let routes =
+        "wrangler.toml:4:1: settings for deployment and for wrangler are unsupported and have no effect: `routes`";
+    assert_eq!(warnings(&dir, None), [routes]);
     assert_eq!(
         warnings(&dir, Some("bare")),
-        ["wrangler.toml:6:2: `vars` is not inherited by `env.bare`"]
+        [routes, "wrangler.toml:6:2: `vars` is not inherited by `env.bare`"]
     );
     assert!(
         dir.error("", Some("prod"))

@@ -1,14 +1,11 @@
 // The Worker that `shop` calls.
 import { RpcTarget, WorkerEntrypoint } from "cloudflare:workers";
 
-let disposed = 0;
-
 class Counter extends RpcTarget {
   #count = 0;
 
   get count() { return this.#count; }
   add(amount) { return this.#count += amount; }
-  [Symbol.dispose]() { disposed++; }
 }
 
 export class Admin extends WorkerEntrypoint {
@@ -25,7 +22,6 @@ export default class extends WorkerEntrypoint {
   fail() { throw new RangeError("no such price"); }
   unclonable() { return new (class Basket {})(); }
   counter() { return new Counter(); }
-  disposed() { return disposed; }
   nested() { return { inner: { counter: new Counter(), double: (value) => value * 2 } }; }
   async each(values, callback) { return Promise.all(values.map((value) => callback(value))); }
   addTo(counter) { return counter.add(10); }

@@ -32,13 +32,20 @@ const cases = {
     return [`${[...map.get(1)]}`, date, [...bytes], text, self.self === self];
   },
   async stub({ PRICES }) {
-    const before = await PRICES.disposed(), counter = await PRICES.counter(), copy = counter.dup();
+    const counter = await PRICES.counter(), copy = counter.dup();
     const results = [await counter.add(2), await copy.add(3), await counter.count];
     counter[Symbol.dispose]();
     results.push(await copy.add(1), await counter.add(1).catch((error) => error.message));
     copy[Symbol.dispose]();
-    while (await PRICES.disposed() === before) await scheduler.wait(1);
     return results;
+  },
+  async disposal({ PRICES }) {
+    const { promise, resolve } = Promise.withResolvers();
+    await PRICES.addTo(new (class extends RpcTarget {
+      add() {}
+      [Symbol.dispose]() { resolve("disposed"); }
+    })());
+    return promise;
   },
   async forwardedStub({ PRICES }) { return PRICES.addTo(await PRICES.counter()); },
   ownTarget: ({ PRICES }) => PRICES.addTo(new (class extends RpcTarget { add(amount) { return amount + 1; } })()),

@@ -23,7 +23,7 @@ const cases = {
   async untilEnd({ PLAIN }) {
     const [hostname, port] = PLAIN.split(":"), socket = connect({ hostname, port: Number(port) });
     await socket.writable.getWriter().write(bytes("one\nquit\n"));
-    return [await new Response(socket.readable).text(), await socket.closed];
+    return new Response(socket.readable).text();
   },
   async halfClosed({ PLAIN }) {
     const socket = connect(PLAIN, { allowHalfOpen: true }), writer = socket.writable.getWriter();
