@@ -1,7 +1,7 @@
 //! Hyperdrive bindings, which stand for their local connection strings. No message here may contain one.
 
 use percent_encoding::percent_decode_str;
-use qd_tree::Spanned;
+use qd_tree::{ConfigError, Node, Spanned};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use url::{Position, Url};
@@ -47,6 +47,18 @@ pub(crate) struct Hyperdrive {
     pub(crate) secrets: Vec<String>,
 }
 
+/// Fails if `hyperdrive` is invalid. The decoder's own message would quote a connection string in the wrong place.
+pub(crate) fn check_shape(selected: &Node) -> Result<(), ConfigError> {
+    match selected.get("hyperdrive").map(qd_tree::decode::<Vec<HyperdriveConfig>>) {
+        Some(Err(error)) => {
+            let message =
+                "invalid `hyperdrive`: expected an array of tables with `binding` and `localConnectionString`";
+            Err(ConfigError::new(message).at(error.span))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl HyperdriveConfig {
     /// Selects and parses the connection string. The host's variables come first, and then the project's secrets.
     pub(crate) fn resolve(&self, settings: &Settings, secrets: &Secrets) -> Result<Hyperdrive, LoadError> {
@@ -82,6 +94,10 @@ impl HyperdriveConfig {
         let (Some(host), Some((_, default_port))) = (url.host_str(), default_port) else {
             return Err(HyperdriveError::Invalid);
         };
+        // A `/` or `#` that is not percent-encoded has split the password, so its parts would not be redacted.
+        if url.username().is_empty() && url[Position::BeforePath..].contains('@') {
+            return Err(HyperdriveError::Invalid);
+        }
         let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
         let in_query = url.query_pairs().find(|(key, _)| key == "password");
         let in_query = in_query.map(|(_, password)| password.into_owned());

@@ -9,7 +9,7 @@ use crate::{
     LoadError, Position, Settings, Trigger,
     assets::AssetsConfig,
     durable::{self, Objects},
-    hyperdrive::HyperdriveConfig,
+    hyperdrive::{self, HyperdriveConfig},
     project::read_text,
     services::{ServiceConfig, VersionMetadataConfig},
     unapplied,
@@ -200,6 +200,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>, settings: &Settings) -> Resul
         }
     }
     let selected = Node::new(NodeValue::Table(entries));
+    hyperdrive::check_shape(&selected).map_err(convert)?;
     let mut config: Config = qd_tree::decode(&selected).map_err(convert)?;
     config.has_environment = env.and_then(|name| root.get("env")?.get(name)).is_some();
     config.objects = Objects::parse(&root, &selected, env).map_err(convert)?;
@@ -215,7 +216,12 @@ pub(crate) fn read(path: &Path, env: Option<&str>, settings: &Settings) -> Resul
         let loader = match rule.r#type.as_str() {
             "Text" => "text",
             "Data" => "binary",
-            _ => continue,
+            "ESModule" | "CompiledWasm" => continue,
+            other => {
+                let message = format!("`rules` of type `{other}` are unsupported and have no effect");
+                warnings.push((rule.globs.first().and_then(|glob| glob.span), message));
+                continue;
+            }
         };
         for glob in &rule.globs {
             match glob_extension(glob) {

@@ -101,7 +101,13 @@ fn hyperdrive_is_its_connection_string_and_no_message_has_the_password() {
         "{log}"
     );
 
-    dir.write("wrangler.toml", &config("http://ada:hunter2@db.test"));
+    dir.write("wrangler.toml", "hyperdrive = ['postgres://ada:hunter2@db.test']");
+    let error = dir.error("", None);
+    assert!(
+        error.contains("invalid `hyperdrive`") && !error.contains("hunter2"),
+        "{error}"
+    );
+    dir.write("wrangler.toml", &config("postgres://ada:12/hunter2@db.test"));
     let error = dir.error("", None);
     assert!(
         error.contains("invalid connection string") && !error.contains("hunter2"),

@@ -13,6 +13,8 @@ function createStub(service) {
   const prototype = {
     fetch: (input, init) => require("client").fetchFrom(service, input, init),
     connect() { throw new Error("connect() on a service binding is unsupported."); },
+    // `JSON.stringify(env)` must not call the Worker.
+    toJSON: undefined,
     [Symbol.toStringTag]: "Fetcher",
   };
   const invoke = async (path, args) => require("session").callService(service.startSession(), path, args);

@@ -148,7 +148,7 @@ function exposeBindings(bindings) {
 // Returns whether a cron trigger or another Worker can call a module.
 function hasOtherHandlers(module) {
   const { WorkerEntrypoint } = require("cloudflare:workers");
-  const isEntrypoint = (value) => value?.prototype instanceof WorkerEntrypoint || typeof value?.fetch === "function";
+  const isEntrypoint = (value) => value?.prototype instanceof WorkerEntrypoint;
   const hasScheduled = typeof module.default?.scheduled === "function" || scheduledListeners.length > 0;
   return hasScheduled || Object.values(module).some(isEntrypoint);
 }
