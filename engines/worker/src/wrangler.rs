@@ -216,9 +216,10 @@ pub(crate) fn read(path: &Path, env: Option<&str>, settings: &Settings) -> Resul
         let loader = match rule.r#type.as_str() {
             "Text" => "text",
             "Data" => "binary",
-            "ESModule" | "CompiledWasm" => continue,
+            "ESModule" => continue,
+            "CompiledWasm" if rule.globs.iter().all(|glob| glob.contains(".wasm")) => continue,
             other => {
-                let message = format!("`rules` of type `{other}` are unsupported and have no effect");
+                let message = format!("this rule of type `{other}` is unsupported and has no effect");
                 warnings.push((rule.globs.first().and_then(|glob| glob.span), message));
                 continue;
             }
