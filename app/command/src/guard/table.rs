@@ -53,7 +53,7 @@ pub(super) const RULES: &[Rule] = &[
     // Other hosts.
     reads("fleet", ". differences findings hosts logs ping report search why").changes_with(&["install"]),
     reads("fleet", "search-locations"),
-    changes("fleet", "run").reads_with(&["dry-run", "list-hosts"]),
+    changes("fleet", "run").reads_with(&["dry-run"]),
     changes("fleet", "shell").interactive(),
     reads("", "collector qd-askpass").protocol(),
 
