@@ -168,7 +168,10 @@ def workerd_program() -> Path:
 
 
 def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Sequence[str] = (), wasm: Sequence[Path] = ()) -> Server:
-    """Starts workerd on a module that imports only the `wasm` files beside it. `variables` become text bindings. It may fetch from loopback."""
+    """Starts workerd on a module that imports only `wasm`, the files beside it. It may fetch from loopback.
+
+    `variables` become text bindings.
+    """
     port = free_port()
     imports = "".join(f', (name = "{file.name}", wasm = embed "{file.name}")' for file in wasm)
     bindings = ", ".join(f"(name = {json.dumps(name)}, text = {json.dumps(text)})" for name, text in (variables or {}).items())
