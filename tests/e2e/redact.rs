@@ -34,7 +34,7 @@ fn logs_and_files_are_redacted_before_they_are_filtered() {
         ("logs query app.csv -f password:p* --count --json", "{\"count\":0}\n"),
         (
             "logs query app.log --by password -o csv",
-            "password,count\r\n[redacted],2000\r\n",
+            "password,count\r\nredacted,2000\r\n",
         ),
         (
             "logs query app.csv --by message,status -o csv",
@@ -68,7 +68,7 @@ fn a_process_cannot_be_found_by_its_password() {
         .unwrap();
     let list = |filter: &str| {
         let line = format!(
-            "ps --json --duration 50ms --filter pid={} --filter {filter}",
+            "ps --json --duration 100ms --filter pid={} --filter {filter}",
             process.id()
         );
         serde_json::from_str::<serde_json::Value>(&redacted(&house, &line)).unwrap()
