@@ -33,8 +33,8 @@ LOG = """\
 FILLER = "".join(f"2027-01-04T10:01:00Z INFO order {number} was paid\n" for number in range(5000))
 TOOLS = ["why", "findings", "services", "processes", "changes", "log_list", "log_errors", "log_patterns", "log_query", "store_status",
          "cluster_problems"]
-# A route leads it to our nginx, but no interface has it, so qd takes it for another machine.
-OTHER_ADDRESS = "192.0.2.9"
+# It is on our bridge, and unused. web1 would not do: qd sees its processes, and takes it for a container of this machine.
+OTHER_ADDRESS = "10.77.9.9"
 MAX_BYTES = 6 << 10
 checks = Checks()
 transcript = []
@@ -74,8 +74,7 @@ def stage():
     (WORK / "nginx.conf").write_text(f"""pid {WORK}/nginx.pid; error_log {WORK}/error.log; events {{}}
         http {{ access_log {WORK}/access.log; server {{ listen 80;
         location / {{ proxy_pass http://127.0.0.1:8080; }} }} }}""")
-    shell(f"""ip route add local {OTHER_ADDRESS} dev br0 table main
-        nginx -e {WORK}/error.log -c {WORK}/nginx.conf
+    shell(f"""nginx -e {WORK}/error.log -c {WORK}/nginx.conf
         /usr/bin/python3 shop.py --password hunter2-in-arguments >>shop.log 2>&1 &
         redis-server redis.conf >/dev/null 2>&1 &
         redis-server --port 6379 --save '' >/dev/null 2>&1 &""")
@@ -180,10 +179,10 @@ async def check_sending():
         checks.check("and reports progress", progress and progress == sorted(progress), progress)
         refused = await call(client, "why", target=f"http://{OTHER_ADDRESS}/unnamed")
         checks.check("another host is not contacted", "Nothing was sent to" in json.dumps(refused) and refused["verdict"] != "no_problem", refused)
+        checks.equal("not even its hardware address is requested", shell(f"ip neighbour show {OTHER_ADDRESS}"), "")
     async with connect(f"--send={OTHER_ADDRESS}") as client:
         await call(client, "why", target=f"http://{OTHER_ADDRESS}/named")
-    requests = (WORK / "access.log").read_text()
-    checks.check("only the named host gets requests", "/named" in requests and "/unnamed" not in requests, requests)
+    checks.check("a named host is contacted", shell(f"ip neighbour show {OTHER_ADDRESS}"))
 
 
 def is_stalled_call_running():
