@@ -25,7 +25,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         "attach, watch, welcome, replay, run, container run, container exec, container shell, logs run, logs vrl, \
          kv serve, proxy, vm run, vm demo, vm linux, vm jail, vm restore, vm console",
     ),
-    (ALL, "demo"),
+    (ALL, "demo, mcp"),
     // They show a change, ask, and make it.
     (
         ALL,

@@ -353,8 +353,13 @@ pub(crate) fn failures<'a>(tries: &[Logged<'a>], is_named: bool, now: Timestamp)
         return Some(failed);
     }
     let continues = successes < 4 * (last - first + 1) / failed.len();
-    let is_frequent =
-        failed.len() * if status >= 500 { 40 } else { 5 } >= (tries.len() - first).max(tries.len().min(100));
+    let one_in = match status {
+        // A server error that recurs while we watch is not over, so a smaller share counts.
+        500.. if tries[last].time >= now => 100,
+        500.. => 40,
+        _ => 5,
+    };
+    let is_frequent = failed.len() * one_in >= (tries.len() - first).max(tries.len().min(100));
     // A client that is refused while others are served has a problem of its own.
     let refused = BTreeSet::from_iter(failed.iter().map(|it| &it.request.caller));
     let others = BTreeSet::from_iter(tries[first..].iter().map(|it| &it.request.caller)).len() - refused.len();

@@ -158,14 +158,22 @@ impl Query {
             let total = usize::try_from(total.ok_or_else(|| counted.failure())?)?;
             further_rows = total.saturating_sub(*limit);
         }
+        // The command's own processes have the filter in their arguments, and so would match it.
+        if let Some(pid) = output.pid {
+            output
+                .rows
+                .retain(|row| row["name"] != "qd" || row["pid"] != pid && row["ppid"] != pid);
+        }
         if self.is_reversed {
             output.rows.reverse();
         }
         for row in output.rows.iter_mut().filter_map(Value::as_object_mut) {
             row.retain(|name, _| self.fields.is_empty() || self.fields.contains(&name.as_str()));
         }
-        // A check that passed matters least when the answer is cut.
-        output.details.sort_by_key(|detail| detail["status"] == "passed");
+        // When the answer is cut, a failed check matters most, and one that passed least.
+        output
+            .details
+            .sort_by_key(|detail| (detail["status"] != "failed", detail["status"] == "passed"));
         Ok(Collected {
             verdict: self.has_verdict.then_some(verdict),
             is_incomplete: output.status == EXIT_INCOMPLETE,

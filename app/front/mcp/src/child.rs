@@ -33,6 +33,7 @@ pub(crate) struct Command {
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
+    pub(crate) pid: Option<u32>,
     pub(crate) status: i32,
     /// The objects on standard output, from an array or from lines.
     pub(crate) rows: Vec<Value>,
@@ -86,9 +87,11 @@ impl Command {
     pub(crate) async fn run(&self, settings: &Settings, progress: Progress<'_>) -> Result<Output, Failure> {
         let mut child = self.spawn(settings).context("cannot start qd")?;
         let pipes = child.stdout.take().zip(child.stderr.take());
+        let pid = child.id();
         let mut guard = ProcessGroupGuard(Some(child));
         let (stdout, stderr) = pipes.ok_or_else(|| Failure::failed("qd has no output"))?;
         let (rows, mut output) = tokio::try_join!(read_rows(stdout), read_messages(stderr, progress))?;
+        output.pid = pid;
         output.rows = rows;
         output.status = guard.wait().await?;
         Ok(output)

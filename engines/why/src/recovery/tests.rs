@@ -114,3 +114,13 @@ fn refusals_of_ourselves_or_of_a_scanner_are_no_outage() {
         assert_eq!(verdict(&[ok(50), run, ok(50)], &[401; 5], None), Verdict::Healthy);
     }
 }
+
+#[test]
+fn rare_errors_are_a_failure_while_they_recur() {
+    let cycles = [(59, 200, VISITOR), (1, 500, VISITOR)].repeat(5);
+    let logs = [access_log(&[&cycles[..], &[(3, 200, VISITOR)]].concat())];
+    let url = Url::parse("http://a.test/cart").unwrap();
+    let has_symptom = |start| Traffic::new(Some(&url), &[], &logs, &[], start).symptom.is_some();
+    assert!(has_symptom(NOW.before(Duration::from_secs(15))));
+    assert!(!has_symptom(NOW));
+}

@@ -127,7 +127,7 @@ impl Walk<'_> {
         }
         if let Some((count, last)) = traffic.past_failures {
             investigation.noted(text!(
-                "requests that failed earlier: {}, until {} (`--since 1h` examines them)",
+                "requests that failed: {}, the last at {} (`--since 1h` examines them)",
                 count,
                 last
             ));

@@ -26,6 +26,7 @@ pub(super) fn add_logs(catalog: &mut ServiceCatalog) {
         .collect();
     for log in logs {
         let is_listed = log.current_paths.iter().any(|path| !claimed.contains(path));
+        add_to_instances(&mut catalog.services, &log.paths);
         // The first alias is the name of its unit or program, which the name that is shown may hide.
         let is_owner = |service: &&mut Service| {
             let is_named = service.name == log.name || service.aliases.first() == Some(&log.name);
@@ -45,5 +46,33 @@ pub(super) fn add_logs(catalog: &mut ServiceCatalog) {
                 catalog.services.push(service);
             }
         }
+    }
+}
+
+/// Gives a unit such as `postgresql@15-main` the files named `postgresql-15-main.*`, if it has stopped and so has none open.
+fn add_to_instances(services: &mut [Service], paths: &[String]) {
+    let is_instance = |service: &&mut Service| service.kind == ServiceKind::Unit && service.name.contains('@');
+    for unit in services.iter_mut().filter(is_instance) {
+        if unit.locations.iter().all(|location| !location.starts_with('/')) {
+            let prefix = format!("{}.", unit.name.replace('@', "-"));
+            let is_own = |path: &&String| path.rsplit('/').next().is_some_and(|name| name.starts_with(&prefix));
+            unit.locations.extend(paths.iter().filter(is_own).cloned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_instance_gets_only_the_files_with_its_name() {
+        let unit = |name| Service::new(ServiceKind::Unit, name, Vec::new());
+        let mut services = [unit("postgresql@15-main"), unit("postgresql@15-mai")];
+        let paths =
+            ["postgresql-15-main.log", "postgresql-16-main.log"].map(|name| format!("/var/log/postgresql/{name}"));
+        add_to_instances(&mut services, &paths);
+        assert_eq!(services[0].locations, paths[..1]);
+        assert!(services[1].locations.is_empty());
     }
 }

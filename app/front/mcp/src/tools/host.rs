@@ -14,7 +14,8 @@ pub(super) const FINDINGS: Tool = Tool {
     name: "findings",
     description: "Lists this machine's current problems with their causes and evidence: failed units, full disks, \
         memory, crash loops, refused connections, errors in logs, expiring certificates. Use it when you have no \
-        symptom, or to see whether there is a second fault. It watches for up to 10 seconds.",
+        symptom, or to see whether there is a second fault. It watches for up to 10 seconds, and misses faults that only \
+        why finds, such as a firewall's rule.",
     parameters: &[ROW_FILTER, LIMIT, HOSTS],
     narrow: "add a filter, such as severity:error or a service's name",
     may_send: false,

@@ -17,7 +17,8 @@ const DEFAULT_ENTRIES: usize = 20;
 const LOG: Parameter = Parameter::new(
     "log",
     Kind::RequiredText,
-    "A service's name, for all of its logs; `journal`; or the absolute path of a log file",
+    "A service's name, `journal`, or the absolute path of a log file. A service may write each line to both a file and \
+     the journal, so count in one file",
 );
 const FILTER: Parameter = Parameter::new(
     "filter",

@@ -15,7 +15,7 @@ pub(crate) const SENDS: &str = "It sends up to five GET requests to a URL, and t
     only to this machine and the hosts that the user allowed.";
 pub(crate) const PASSIVE: &str = "It sends nothing, and judges by the traffic and logs that it sees.";
 pub(crate) const PASSIVE_REMARK: &str =
-    "No request was sent. Only the user can allow that, for this machine, by starting qd mcp with --send.";
+    "You cannot turn off --passive: only the user can, by starting qd mcp with --send. Call again if a fault is rare.";
 
 /// The fields of a finding that a reader needs.
 pub(super) const FINDING_FIELDS: &[&str] = &[
@@ -37,7 +37,8 @@ pub(super) const WHY: Tool = Tool {
     name: "why",
     description: "Use this first when a URL, port or service fails or is slow. It follows the path from proxy to \
         application to database, reads their state and logs, and ranks the causes. The first note is the conclusion, \
-        rows are findings with the cause first, and details are the checks. It takes 5 to 60 seconds.",
+        rows are findings with the cause first, and details are the checks. It takes 5 to 60 seconds. \
+        It explains only this target: call findings afterwards to see a second fault.",
     parameters: &[
         Parameter::new(
             "target",
