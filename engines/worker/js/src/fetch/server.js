@@ -145,12 +145,13 @@ function exposeBindings(bindings) {
   Object.assign(globalThis, env = bindings);
 }
 
-// Returns whether a cron trigger or another Worker can call a module.
+// Returns whether a module is meant for a cron trigger, a queue or another Worker.
 function hasOtherHandlers(module) {
   const { WorkerEntrypoint } = require("cloudflare:workers");
   const isEntrypoint = (value) => value?.prototype instanceof WorkerEntrypoint;
   const hasScheduled = typeof module.default?.scheduled === "function" || scheduledListeners.length > 0;
-  return hasScheduled || Object.values(module).some(isEntrypoint);
+  const isQueueConsumer = typeof module.default?.queue === "function";
+  return hasScheduled || isQueueConsumer || Object.values(module).some(isEntrypoint);
 }
 
 function refuseRequest() {

@@ -45,15 +45,16 @@ const withMessage = (error, frames) =>
   (frames === "" || frames?.startsWith?.("    at ")
     ? `${Error.prototype.toString.call(error)}\n${frames}`.trimEnd() : frames);
 const stack = Object.getOwnPropertyDescriptor(Error.prototype, "stack");
-defineProperty(Error.prototype, "stack", { get() { return withMessage(this, stack.get.call(this)); } });
+// The engine's setter accepts only strings, but Remix and React Router assign `undefined` to hide a stack.
+function setStack(value) {
+  if (this !== Error.prototype) defineProperty(this, "stack", { value, writable: true, configurable: true });
+}
+defineProperty(Error.prototype, "stack", { get() { return withMessage(this, stack.get.call(this)); }, set: setStack });
 const capture = Error.captureStackTrace;
 Error.captureStackTrace = function captureStackTrace(error, above = captureStackTrace) {
   capture(error, above);
   const frames = error.stack;
-  defineProperty(error, "stack", {
-    get: () => withMessage(error, frames),
-    set(value) { defineProperty(this, "stack", { value, writable: true, configurable: true }); },
-  });
+  defineProperty(error, "stack", { get: () => withMessage(error, frames), set: setStack });
 };
 
 let locale;

@@ -119,6 +119,24 @@ fn load_errors_name_the_place() {
 }
 
 #[test]
+fn queue_consumer_loads_without_a_fetch_handler() {
+    let worker = TestWorker::new("export default { queue() {} }");
+    assert_eq!(worker.send(get("/")).err(), Some(HandlerError::Exception));
+    worker.wait_for_log("no fetch handler");
+}
+
+#[test]
+fn error_stack_accepts_any_value_and_is_not_enumerable() {
+    let result = eval(
+        "return [undefined, null, 7, 'text'].map((value) => {
+           const error = Object.assign(new Error('boom'), { stack: value });
+           return [error.stack === value, Object.keys(error).length];
+         })",
+    );
+    assert_eq!(result, "[[true,0],[true,0],[true,0],[true,0]]");
+}
+
+#[test]
 fn failures_give_an_exception_and_keep_the_isolate() {
     for (body, message) in [
         (
