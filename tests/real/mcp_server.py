@@ -24,7 +24,14 @@ except ImportError:
     print("skipped: the Python package mcp is not installed")
     sys.exit(0)
 
-SECRETS = ("hunter2-in-a-log", "hunter2-in-a-url", "hunter2-in-arguments", "hunter2-of-redis", "hunter2-in-a-note", "acme-4711-own")
+SECRETS = ("hunter2-in-a-log", "hunter2-in-a-url", "hunter2-in-arguments", "hunter2-of-redis", "hunter2-in-a-note", "acme-4711-own",
+           "hunter2-in-a-column")
+CONFIG = """\
+redact "acme-[0-9]+-own"
+logs {
+    source "tokyo.log" timezone="+09:00" format="^(?<time>[^|]+)[|](?<user>[a-z]+)[|](?<password>.*)"
+}
+"""
 LOG = """\
 2027-01-04T10:00:00Z ERROR login failed password=hunter2-in-a-log user=ada
 2027-01-04T10:00:01Z ERROR cannot connect to postgres://shop:hunter2-in-a-url@db/shop
@@ -64,7 +71,8 @@ def stage():
     (WORK / "local/.local/bin").mkdir(parents=True)
     (WORK / "local/.local/bin/qd").symlink_to(session.QD)
     fleetlib.CONFIG.write_text("User root\n" + fleetlib.CONFIG.read_text())
-    (WORK / "xdg/quarterdeck/config.kdl").write_text('redact "acme-[0-9]+-own"\n')
+    (WORK / "xdg/quarterdeck/config.kdl").write_text(CONFIG)
+    (WORK / "tokyo.log").write_text("2027-01-04 09:00:00|ada|hunter2-in-a-column\n")
     web = Host("web1")
     (WORK / "shop.log").write_text(LOG + FILLER)
     (WORK / "notes.txt").write_text("no log\n")
@@ -125,6 +133,9 @@ async def check_logs(client):
     for guess in ("/password=hunt/", "/shop:h/", "/acme-4/"):
         checks.equal(f"the filter {guess} learns nothing", rows(await call(client, "log_query", log="shop", filter=guess)), [])
     await call(client, "log_query", log="shop", by="password")
+    entry, = rows(await call(client, "log_query", log=f"{WORK}/tokyo.log", filter="source:tokyo"))
+    checks.equal("a file is read with the settings for its path", (entry["time"], entry["fields"]["password"]),
+                 ("2027-01-04T00:00:00Z", "[redacted]"))
     checks.check("logs are listed", "shop" in [row["name"] for row in rows(await call(client, "log_list"))])
     for log in ("/etc/shadow", f"{WORK}/link.log", f"{WORK}/notes.txt", "notes.txt", str(WORK), "/proc/1/environ", "ssh://web1/var/log/remote.log"):
         error = await call(client, "log_query", log=log)
@@ -214,7 +225,7 @@ async def check_session():
 async def check_ssh(web):
     async with connect(command=["ssh", "web1", ".local/bin/qd", "mcp"], mode="legacy") as client:
         entries = rows(await call(client, "log_query", log="/var/log/remote.log", filter="user=ada"))
-        checks.equal("the server works through ssh", [entry["source"] for entry in entries], ["/var/log/remote.log"])
+        checks.equal("the server works through ssh", [entry["source"] for entry in entries], ["remote.log"])
     async with connect("--fleet", "web1") as client:
         entries = rows(await call(client, "log_query", log="/var/log/remote.log", filter="level:>=warn", host="web1"))
         checks.equal("a host of the fleet is read", len(entries), 3)

@@ -1,6 +1,6 @@
 //! Runs a tool, here or on a host of the fleet.
 
-use std::{fs::File, os::fd::AsRawFd, sync::Arc};
+use std::{fs::File, os::fd::AsRawFd, sync::Arc, time::Duration};
 
 use qd_command::{Failure, ResultExt};
 use rmcp::model::JsonObject;
@@ -14,6 +14,7 @@ use crate::{
     tools::{HOST, LIMIT, Tool},
 };
 
+const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 const EXIT_PROBLEM: i32 = 1;
 const EXIT_INCOMPLETE: i32 = 3;
 
@@ -53,23 +54,30 @@ impl CheckedFile {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
     }
 
-    /// Replaces the descriptor's path by the caller's in an output.
+    /// Replaces the descriptor's path by the caller's in the messages.
     fn rename(&self, output: &mut Output, settings: &Settings) {
         let (location, path) = (self.location(), settings.redactor.text(&self.path));
         for note in &mut output.notes {
             *note = note.replace(&location, &path);
         }
-        let descriptor = self.file.as_raw_fd().to_string();
-        for source in output.rows.iter_mut().filter_map(|row| row.get_mut("source")) {
-            if *source == location || *source == descriptor {
-                *source = path.as_ref().into();
-            }
-        }
     }
 }
 
-/// Returns the whole result of a tool.
+/// Returns the whole result of a tool. The timeout also ends a call on a host of the fleet whose server has gone.
 pub(crate) async fn collect(
+    settings: &Arc<Settings>,
+    tool: &'static Tool,
+    arguments: JsonObject,
+    progress: Progress<'_>,
+) -> Result<Collected, Failure> {
+    let collecting = collect_without_timeout(settings, tool, arguments, progress);
+    tokio::time::timeout(CALL_TIMEOUT, collecting).await.map_err(|_| {
+        let seconds = CALL_TIMEOUT.as_secs();
+        Failure::failed(format!("timed out after {seconds} s: {}", tool.narrow))
+    })?
+}
+
+async fn collect_without_timeout(
     settings: &Arc<Settings>,
     tool: &'static Tool,
     arguments: JsonObject,

@@ -3,7 +3,7 @@
 use std::{os::unix::process::CommandExt, process::Stdio, time::Duration};
 
 use qd_command::{Failure, ResultExt};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
@@ -97,6 +97,7 @@ impl Command {
         Ok(output)
     }
 
+    #[allow(unsafe_code, reason = "sets the signal for the death of the parent")]
     fn spawn(&self, settings: &Settings) -> std::io::Result<Child> {
         let mut command = std::process::Command::new(qd_pane::executable());
         command.arg0("qd").args(["--read-only", "--redact", "--ascii"]);
@@ -116,6 +117,11 @@ impl Command {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+        // A client may kill the server. The runtime's threads, which start the children, last as long as the process.
+        // SAFETY: the closure makes one system call, which is async-signal-safe.
+        unsafe {
+            command.pre_exec(|| set_parent_process_death_signal(Some(Signal::TERM)).map_err(std::io::Error::from));
+        }
         tokio::process::Command::from(command).kill_on_drop(true).spawn()
     }
 }

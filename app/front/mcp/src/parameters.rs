@@ -65,6 +65,7 @@ impl Parameter {
     fn check(&self, value: &Value, settings: &Settings) -> Option<String> {
         let is_line = |text: &str| text.len() <= MAX_TEXT_BYTES && !text.contains(char::is_control);
         let is_host = |value: &Value| settings.fleet.iter().any(|host| value == host);
+        let has_limit = |text: &str| qd_core::filter::parse(text).is_ok_and(|query| query.limit.is_some());
         let hosts = || name_list(&settings.fleet);
         match self.kind {
             Kind::Text | Kind::RequiredText | Kind::Filter if !value.as_str().is_some_and(is_line) => {
@@ -73,6 +74,10 @@ impl Parameter {
             // VRL can reach the network and the environment.
             Kind::Filter if value.as_str().is_some_and(|text| text.contains("vrl:")) => {
                 Some("the plain filter language, such as `status:>=500 -healthz`; VRL is unsupported".to_owned())
+            }
+            // The command would drop rows that `left_out` does not count, and in a log the newest ones.
+            Kind::Filter if value.as_str().is_some_and(has_limit) => {
+                Some("a filter without `limit:`; use the argument `limit`".to_owned())
             }
             Kind::Count if !value.as_u64().is_some_and(|count| (1..=MAX_COUNT).contains(&count)) => {
                 Some(format!("an integer from 1 to {MAX_COUNT}"))
@@ -198,6 +203,10 @@ mod tests {
             (
                 json!({"log": "a", "filter": " vrl:true"}),
                 "invalid `filter`: expected the plain",
+            ),
+            (
+                json!({"log": "a", "filter": "error limit:3"}),
+                "invalid `filter`: expected a filter without `limit:`",
             ),
             (
                 json!({"log": "a", "sql": "x"}),

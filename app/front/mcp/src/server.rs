@@ -36,7 +36,6 @@ unknown, not zero. `notes` say what could not be seen, and `left_out` says what 
 for the user: instead of `qd logs`, `qd host findings` or `qd why --since`, call the tool with that name.";
 
 const MAX_CONCURRENT_CALLS: usize = 4;
-const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PROGRESS_CHARS: usize = 200;
 /// With four bytes for each character, an error still fits the smallest size limit.
@@ -83,13 +82,9 @@ impl Server {
         let _permit = self.permits.acquire().await?;
         let is_passive = tool.may_send && (self.settings.send.is_none() || tools::names_hosts(&arguments));
         let progress = |text: &str| drop(step.send_replace(text.to_owned()));
-        let collecting = call::collect(&self.settings, tool, arguments, &progress);
-        let Ok(collected) = tokio::time::timeout(CALL_TIMEOUT, collecting).await else {
-            let seconds = CALL_TIMEOUT.as_secs();
-            return Err(Failure::failed(format!("timed out after {seconds} s: {}", tool.narrow)));
-        };
+        let collected = call::collect(&self.settings, tool, arguments, &progress).await?;
         let remark = is_passive.then_some(tools::PASSIVE_REMARK);
-        Ok(collected?.fit(self.settings.max_bytes, tool.narrow, remark))
+        Ok(collected.fit(self.settings.max_bytes, tool.narrow, remark))
     }
 
     fn error_text(&self, failure: &Failure) -> String {

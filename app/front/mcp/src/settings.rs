@@ -104,6 +104,12 @@ fn given_stores(flags: &[(&str, &Vec<String>)]) -> Result<Vec<Store>, Failure> {
                     "invalid --{flag}: expected NAME=ADDRESS, such as main=10.0.0.5:6379"
                 )));
             };
+            // Only Redis takes credentials from its address. The others would quote them in their errors.
+            if *flag != "redis" && address.contains('@') {
+                return Err(Failure::usage(format!(
+                    "invalid --{flag}: expected an address without a user or password"
+                )));
+            }
             if stores.iter().any(|store| store.name == name) {
                 return Err(Failure::usage(format!("two stores are named `{name}`")));
             }
@@ -128,6 +134,16 @@ mod tests {
         for values in [&["redis://u:hunter22@h?x=y"][..], &["a="], &["a=h:1", "a=h:2"]] {
             assert!(!parse(values).unwrap_err().text.contains("hunter22"));
         }
+    }
+
+    #[test]
+    fn only_the_address_of_redis_may_have_a_password() {
+        let values = vec!["a=http://u:hunter22@h:1".to_owned()];
+        assert_eq!(
+            given_stores(&[("etcd", &values)]).unwrap_err().text,
+            "invalid --etcd: expected an address without a user or password"
+        );
+        assert!(given_stores(&[("redis", &values)]).is_ok());
     }
 
     #[test]

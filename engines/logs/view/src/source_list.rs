@@ -62,7 +62,18 @@ impl Shared {
         stream: Option<Box<dyn Read + Send>>,
         name: String,
     ) -> Result<Source> {
-        let reading = source_settings(&self.options.formats, &self.options.rules, &self.options.zone, path)?;
+        self.open_source_as(path, path, stream, name)
+    }
+
+    /// As [`Shared::open_source`], with the settings that the user's rules give to `original`.
+    pub(crate) fn open_source_as(
+        self: &Arc<Self>,
+        path: &Path,
+        original: &Path,
+        stream: Option<Box<dyn Read + Send>>,
+        name: String,
+    ) -> Result<Source> {
+        let reading = source_settings(&self.options.formats, &self.options.rules, &self.options.zone, original)?;
         let mut unpacking = self.unpack_options(reading.encoding);
         // The output of these programs is always lines.
         let is_program = ["docker://", "journal://"]

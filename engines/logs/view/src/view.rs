@@ -243,6 +243,13 @@ impl View {
         Directory::open(path, self.shared())
     }
 
+    /// Adds the file at `path`, such as a descriptor below `/proc`, with the name and the settings of `original`.
+    pub fn add_file_as(&self, path: &Path, original: &Path) -> Result<u32> {
+        let name = original.display().to_string();
+        let source = self.shared().open_source_as(path, original, None, name)?;
+        self.shared().add(source)
+    }
+
     /// Adds `docker://name`, `journal://unit` (`journal://` for all units), `ssh://host/path`, or a path as for
     /// [`View::add_path`]. A scheme runs the matching program until the source is removed, and again whenever it
     /// ends. A view for queries runs it once. An `ssh://` location may have ranges of hosts and wildcards.

@@ -123,6 +123,9 @@ pub(crate) struct InputArgs {
     pub(crate) level: Option<String>,
     #[command(flatten)]
     pub(crate) time: TimeArgs,
+    /// Read the file with the name and the settings of this path. `qd mcp` passes a log as a descriptor
+    #[arg(long, hide = true, value_name = "PATH")]
+    pub(crate) original_path: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]

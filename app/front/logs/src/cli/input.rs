@@ -206,6 +206,10 @@ impl<'a> Input<'a> {
                 {
                     view.add_journal("", since.resolve(now().at)).map_err(Failure::failed)?;
                 }
+                None if let Some(original) = &args.original_path => {
+                    let added = view.add_file_as(Path::new(path), Path::new(original));
+                    added.map_err(Failure::failed)?;
+                }
                 None => drop(view.add_location(path).map_err(Failure::failed)?),
             }
         }

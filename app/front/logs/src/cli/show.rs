@@ -241,6 +241,7 @@ fn print(cli: &Cli, args: ShowArgs, operands: Operands) -> Result<(), Failure> {
             grep: args.grep,
             level: args.level.map(|level| level.to_string()),
             time: args.time,
+            original_path: None,
         },
         follow: args.follow,
         tail,

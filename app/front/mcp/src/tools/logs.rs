@@ -133,7 +133,9 @@ impl Source {
     /// Completes a command with the call's filters and these logs.
     fn command(&self, command: Command, arguments: &Arguments) -> Command {
         let filtered = with_options(command, arguments, &["filter", "since", "until"]);
-        filtered.args(["--json", "--"]).args(&self.locations)
+        // The user's rules choose a log's format, time zone and encoding by its path.
+        let named = filtered.option("original-path", self.file.as_ref().map(|file| file.path.as_str()));
+        named.args(["--json", "--"]).args(&self.locations)
     }
 }
 
