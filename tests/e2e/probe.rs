@@ -265,7 +265,7 @@ sys.exit(probe.wait())
     let packet = "{length: 43, delta: -3, version: 4, offset: -2, is_local: true, verdict: PASS, device: \"lo\", \
         ports: [80, 443]}";
     for row in [
-        "AYA_LOGS log - warn: sent",
+        "AYA_LOGS ring - warn: sent",
         &format!("packets ring - {packet}"),
         &format!("last entry 7 {packet}"),
         "{seen: 1, last_length: 43}",

@@ -85,12 +85,16 @@ impl Decoder {
 
     /// Returns the record of an event of a ring buffer, or of a perf buffer if it has a CPU.
     pub(super) fn event(&mut self, map: &str, data: &[u8], cpu: Option<u32>) -> Record {
+        let (event, padding) = if cpu.is_some() {
+            ("perf", MAX_PERF_PADDING)
+        } else {
+            ("ring", 0)
+        };
+        let mut fields = raw_fields(map, Some(data), cpu);
+        fields.push(("event", event.into()));
         if map == LOG_MAP {
             if let Some(log) = aya_log::decode(data) {
-                // The hex is left out, since it would carry the message past redaction.
-                let mut fields = raw_fields(map, None, cpu);
                 fields.extend([
-                    ("event", "log".into()),
                     ("text", log.message.into()),
                     ("log_target", log.target.into()),
                     ("file", log.file.into()),
@@ -104,15 +108,9 @@ impl Decoder {
                 ));
             }
         }
-        let (event, padding) = if cpu.is_some() {
-            ("perf", MAX_PERF_PADDING)
-        } else {
-            ("ring", 0)
-        };
         let id = self.maps.get(map).and_then(|types| types.value);
         let text = id.and_then(|id| self.event_text(id, data, padding));
-        let mut fields = raw_fields(map, Some(data), cpu);
-        fields.extend([("event", event.into()), ("text", text.into())]);
+        fields.push(("text", text.into()));
         record(Severity::Info, fields)
     }
 
@@ -202,6 +200,18 @@ mod tests {
         assert_eq!(decode(&longer, None).unwrap(), format!("{PACKET_TEXT} + 0x0102"));
         assert_eq!(decode(&longer, Some(0)).unwrap(), PACKET_TEXT);
         assert_eq!(decode(&PACKET[..8], None), None);
+    }
+
+    #[test]
+    fn a_log_message_keeps_the_raw_fields_beside_its_text() {
+        let log = b"\0\0\0\x03\0app\x01\x01\0\x02\x02\x03\0app\x03\x04\0a.rs\x04\x04\0\x07\0\0\0\x05\x04\0\x01\0\0\0\
+            \x14\x04\0sent";
+        let mut log = log.to_vec();
+        log[0] = log.len() as u8;
+        let json = crate::to_json(&Decoder::new(&object(), &[]).unwrap().event(LOG_MAP, &log, None));
+        assert_eq!([&json["event"], &json["text"]], ["ring", "sent"]);
+        assert_eq!(json["data"], hex(&log));
+        assert_eq!(json["length"], log.len());
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub const KIND: EventKind = EventKind {
             "event",
             FieldType::Keyword,
             7,
-            "ring or perf for an event; log for a message of aya-log; entry or removed for a map's element",
+            "ring or perf for an event; entry or removed for a map's element",
         ),
         field("key", FieldType::Keyword, 16, "the element's key, as hex"),
         field(

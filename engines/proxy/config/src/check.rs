@@ -446,9 +446,7 @@ impl<'a> Checker<'a> {
                 .any(|l| l.backend.as_ref() == Some(&cluster.name));
             let mut workers = config.clusters.iter().filter_map(Cluster::worker);
             let by_worker = workers.any(|worker| worker.origin.as_ref() == Some(&cluster.name.value));
-            // Service bindings are in the projects' own files, so any other Worker may call this one.
-            let has_peers = config.clusters.iter().filter_map(Cluster::worker).count() > 1;
-            let needs_no_route = cluster.worker().is_some_and(|worker| worker.cron || has_peers);
+            let needs_no_route = cluster.worker().is_some_and(|worker| worker.cron);
             let is_used = by_route || by_listener || by_worker;
             if !is_used && !needs_no_route {
                 let kind = cluster.worker().map_or("cluster", |_| "Worker");

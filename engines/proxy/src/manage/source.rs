@@ -75,7 +75,7 @@ impl Source {
 
     /// Loads the plan. Fails with all errors as text, with file positions.
     pub fn read(&self) -> Result<LoadedPlan, String> {
-        let (config, warnings) = match self {
+        let (config, mut warnings): (_, Vec<(String, String)>) = match self {
             Source::Short(short) => (short.config().map_err(|e| e.to_string())?, Vec::new()),
             Source::ShortWithFilters(short, filters) => {
                 let mut config = short.config().map_err(|e| e.to_string())?;
@@ -89,18 +89,27 @@ impl Source {
             }
             Source::File(path) => {
                 let loaded = qd_proxy_config::load(path).map_err(|e| e.to_string())?;
-                let warnings = loaded.warnings.iter().map(|w| loaded.files.render(w)).collect();
-                (loaded.config, warnings)
+                let warnings = loaded.warnings.iter();
+                let warnings = warnings.map(|warning| (warning.message.clone(), loaded.files.render(warning)));
+                (loaded.config, warnings.collect())
             }
         };
         let deadline = match self {
             Source::Short(_) | Source::ShortWithFilters(..) => SHUTDOWN_TIMEOUT,
             Source::File(_) => config.shutdown.deadline,
         };
+        let plan = crate::manage::from_config::plan(&config).map_err(|e| e.to_string())?;
+        // Service bindings are in the projects' own files, which the check of the configuration does not read.
+        if !warnings.is_empty() {
+            for name in crate::workers::called_workers(&plan) {
+                let unused = format!("Worker `{name}` is unused");
+                warnings.retain(|(message, _)| *message != unused);
+            }
+        }
         Ok(LoadedPlan {
-            plan: crate::manage::from_config::plan(&config).map_err(|e| e.to_string())?,
+            plan,
             deadline,
-            warnings,
+            warnings: warnings.into_iter().map(|(_, rendered)| rendered).collect(),
         })
     }
 

@@ -275,6 +275,8 @@ impl<'x, 'd> Exchange<'x, 'd> {
         }
         self.request_done = false;
         self.request.ended = false;
+        // As in Linkerd, the request ends with the switch, so its deadline does not close the tunnel.
+        self.times.total = None;
     }
 
     /// Pumps both directions until both are closed.

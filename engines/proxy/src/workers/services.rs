@@ -5,7 +5,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use qd_worker_model::{Callee, Event, Handler, HandlerError, NetworkError, Outbound, Request, Response};
 
-use super::{Backend, SubrequestEvent, Subrequests, WorkerError, WorkerSpec, fetch::Fetcher, spec::Role};
+use super::{
+    Backend, SubrequestEvent, Subrequests, WorkerError, WorkerSpec,
+    fetch::Fetcher,
+    script::Script,
+    spec::{Role, specs},
+};
+use crate::plan::Plan;
 
 type Reply = BoxFuture<'static, Result<Response, HandlerError>>;
 
@@ -61,6 +67,23 @@ pub(super) fn check_bindings(workers: &[(&WorkerSpec, ServiceNames)]) -> Result<
         }
     }
     Ok(())
+}
+
+/// Returns the names of the Workers that another one has a binding to. Reads their wrangler files, and leaves it to
+/// loading to report an invalid one.
+pub(crate) fn called_workers(plan: &Plan) -> Vec<String> {
+    let read = |spec| Some((spec, Script::read_service_names(spec).ok()?));
+    let workers: Vec<(&WorkerSpec, ServiceNames)> = specs(plan).map(Arc::as_ref).filter_map(read).collect();
+    let mut called = Vec::new();
+    for (caller, names) in &workers {
+        for (_, service) in &names.bound {
+            let has_name = |worker: &(&WorkerSpec, ServiceNames)| worker.1.own.as_ref() == Some(service);
+            if let Ok((callee, _)) = find(caller, service, &workers, |worker| worker.0, has_name) {
+                called.push(callee.name().to_owned());
+            }
+        }
+    }
+    called
 }
 
 impl Fetcher {

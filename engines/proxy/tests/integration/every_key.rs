@@ -43,7 +43,7 @@ const WHOLE: &str = r#"{
     { "name": "db", "endpoints": ["127.0.0.1:5432"] }
   ],
   "workers": [
-    { "name": "edge", "main": "/edge", "env": "staging", "vars": { "A": "b" }, "origin": "api",
+    { "name": "edge", "main": "/edge", "env": "staging", "vars": { "A": "b" }, "origin": "api", "cron": true,
       "limits": { "cpu": "50ms", "memory": "16MiB" }, "allowFetch": ["10.0.0.0/8", "db.internal:5432"] }
   ],
   "routes": [

@@ -116,6 +116,29 @@ fn linkerds_retry_timeout_retries_a_post_and_spares_the_last_attempt() {
 }
 
 #[test]
+fn linkerds_request_timeout_spares_an_open_websocket() {
+    let origin = Origin::new();
+    let own = "listeners: [{name: app, address: '127.0.0.1:0'}]\nservices: { app: {0} }\n";
+    let metadata = "name: r, annotations: {timeout.linkerd.io/request: 1s}";
+    let route = manifest("HTTPRoute", metadata, "{parentRefs: [{name: app, kind: Service}]}");
+    let front = from_file(&format!("{own}{route}"), &[&origin]);
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
+    let handshake = format!("GET / HTTP/1.1\r\nHost: h\r\n{upgrade}Sec-WebSocket-Key: a\r\n\r\n");
+    let mut client = front.connect();
+    client.send(&handshake);
+    let mut upstream = origin.accept();
+    upstream.head();
+    upstream.send(format!("HTTP/1.1 101 Switching Protocols\r\n{upgrade}\r\n"));
+    assert_eq!(status(&client.head()), 101);
+    // A later handshake without a response times out, so the first one's deadline has passed too.
+    let mut later = front.connect();
+    later.send(&handshake);
+    assert_eq!(status(&later.head()), 504);
+    upstream.send("open");
+    assert_eq!(client.exactly(4), b"open");
+}
+
+#[test]
 fn cors_and_header_filters_apply_to_forwarded_and_local_responses() {
     let origin = Origin::new();
     let cors = "{type: CORS, cors: {allowOrigins: ['https://*.app.test'], allowMethods: ['*'], allowHeaders: [x-a], allowCredentials: true}}";

@@ -237,6 +237,21 @@ fn failures_have_a_cause_and_open_no_breaker() {
 }
 
 #[test]
+fn a_worker_without_a_route_or_a_caller_is_reported_as_unused() {
+    let project = Project::new("return new Response('ok');");
+    std::fs::create_dir(project.0.path().join("shop")).unwrap();
+    project.write("shop/w.js", &script("return env.PRICES.fetch(request);"));
+    let wrangler = "main = 'w.js'\nservices = [{ binding = 'PRICES', service = 'prices' }]";
+    project.write("shop/wrangler.toml", wrangler);
+    let listeners = "listeners: [{name: in, address: '127.0.0.1:0', backend: shop}]";
+    let workers = "workers: [{name: shop, main: shop}, {name: prices, main: w.js}, {name: spare, main: w.js}]";
+    project.write("p.yaml", &format!("{listeners}\n{workers}"));
+    let warnings = Source::File(project.0.path().join("p.yaml")).read().unwrap().warnings;
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains("Worker `spare` is unused"), "{warnings:?}");
+}
+
+#[test]
 fn an_unchanged_worker_survives_a_plan_and_a_broken_one_rejects_it() {
     let project = Project::new("return new Response(`${++count}${env.A ?? ''}`);");
     let front = project.serve();

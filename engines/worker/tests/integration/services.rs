@@ -1,10 +1,12 @@
 //! Cron triggers, Hyperdrive and the keys that are not applied. `tests/real/worker_services.py` compares service
 //! bindings and sockets with workerd.
 
-use std::time::SystemTime;
+use std::{sync::Arc, time::SystemTime};
 
+use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use qd_worker::Project;
+use qd_worker::{Handler, Project, Worker};
+use qd_worker_model::{Body, Callee, Headers, NetworkError, Outbound, Request, Response};
 use serde_json::json;
 
 use crate::harness::{Client, Dir, SHOW_ENV};
@@ -148,4 +150,52 @@ fn a_binding_to_the_worker_itself_has_rpc() {
         }";
     let dir = Dir::new(&[("wrangler.toml", config), ("a.js", script)]);
     assert_eq!(dir.start("", None).json(), 21);
+}
+
+/// A host on which every service is the same Worker.
+#[derive(Clone)]
+struct Circle(Arc<Worker>);
+
+impl Outbound for Circle {
+    fn fetch(&self, _: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        Box::pin(async { Err(NetworkError("offline".to_owned())) })
+    }
+
+    fn find_service(&self, _: &str) -> BoxFuture<'static, Result<Callee, NetworkError>> {
+        let stopping = Box::pin(std::future::pending());
+        let callee = Callee::new(self.0.clone(), Arc::new(self.clone()), stopping);
+        Box::pin(async { Ok(callee) })
+    }
+}
+
+#[test]
+fn a_chain_of_calls_through_a_durable_object_ends_at_the_depth_limit() {
+    let config = "name = 'app'\nmain = 'a.js'\nservices = [{ binding = 'NEXT', service = 'other' }]\n\
+                  durable_objects.bindings = [{ name = 'RELAY', class_name = 'Relay' }]\n\
+                  migrations = [{ tag = 'v1', new_sqlite_classes = ['Relay'] }]";
+    // The status is 200 plus the number of Workers in the chain.
+    let script = "export class Relay {
+            constructor(state, env) { this.env = env; }
+            async fetch(request) {
+                const count = Number(new URL(request.url).pathname.slice(1));
+                const end = () => new Response(null, { status: 200 + count });
+                await scheduler.wait(0);
+                return count === 50 ? end() : this.env.NEXT.fetch(`http://test/${count + 1}`).catch(end);
+            }
+        }
+        export default { fetch: (request, env) => env.RELAY.getByName('a').fetch(request) };";
+    let dir = Dir::new(&[("wrangler.toml", config), ("a.js", script)]);
+    let host = Circle(Arc::new(dir.start("", None).worker));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    // The second chain does not inherit the depth of the first.
+    for _ in 0..2 {
+        let request = Request {
+            method: "GET".to_owned(),
+            url: "http://test/1".to_owned(),
+            headers: Headers::new(),
+            body: Body::Empty,
+        };
+        let response = runtime.block_on(host.0.fetch(request, Arc::new(host.clone())));
+        assert_eq!(response.unwrap().status, 232);
+    }
 }

@@ -58,12 +58,14 @@ struct Connection {
     entrypoint: Entrypoint,
     /// The caller's network.
     network: Arc<dyn Outbound>,
+    /// The caller's position in the chain of calls.
+    depth: usize,
 }
 
 impl Connection {
     /// Returns the callee, and its position in the chain of calls.
     async fn find(&self) -> std::result::Result<(Callee, usize), NetworkError> {
-        let depth = self.network.depth();
+        let depth = self.depth;
         match &self.target {
             Target::Own(Service(handler)) => {
                 let callee = Callee::new(Arc::clone(handler), Arc::clone(&self.network), pending().boxed());
@@ -166,6 +168,7 @@ pub(super) fn natives<'js>(ctx: &Ctx<'js>, target: Target, entrypoint: Entrypoin
             target: target.clone(),
             entrypoint: entrypoint.clone(),
             network: scope::outbound(ctx)?,
+            depth: scope::depth(),
         })
     };
     let (for_fetch, for_socket) = (connect.clone(), connect.clone());

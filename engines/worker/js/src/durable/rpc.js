@@ -55,7 +55,7 @@ function call(owner, work) {
       if (native.countOperations(owner.scope) === undefined) {
         return finish(false, new Error("The request that created this RPC stub has ended."));
       }
-      native.post(owner.scope, () => {
+      native.postCall(owner.scope, () => {
         const result = (async () => work())().then(settle(true), settle(false));
         if (!owners.has(owner.scope)) waitUntil(owner.scope, result);
       });

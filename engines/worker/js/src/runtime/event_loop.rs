@@ -221,7 +221,7 @@ impl<'js> EventLoop<'js> {
         });
         match is_future {
             Some(true) => self.poll(id),
-            Some(false) => match STATE.with_borrow_mut(|state| state.remove_operation(id)) {
+            Some(false) => match STATE.with_borrow_mut(|state| state.start_operation(id)) {
                 Some(task) => self.turn(task.owner, || task.callback.restore(&self.ctx)?.call(())),
                 None => Ok(()),
             },
@@ -238,7 +238,7 @@ impl<'js> EventLoop<'js> {
                 if state.hold(id) {
                     None
                 } else {
-                    state.remove_operation(id)
+                    state.start_operation(id)
                 }
             });
             if let Some(task) = task {
@@ -308,7 +308,7 @@ impl<'js> EventLoop<'js> {
             let Poll::Ready(completion) = future.as_mut().poll(&mut Context::from_waker(waker)) else {
                 return None;
             };
-            Some((state.remove_operation(id)?, completion))
+            Some((state.start_operation(id)?, completion))
         });
         let Some((operation, completion)) = ready else {
             return Ok(());

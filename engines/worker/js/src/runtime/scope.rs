@@ -100,6 +100,8 @@ pub(super) struct Operation {
     pub(super) owner: u64,
     pub(super) callback: Callback,
     pub(super) trigger: Trigger,
+    /// The [`depth`] of the turn that started it.
+    pub(super) depth: usize,
     _memory: Reservation,
 }
 
@@ -119,6 +121,8 @@ pub(super) struct State {
     pub(super) object_count: usize,
     /// The scope of the running turn; 0 while the script loads.
     pub(super) current: u64,
+    /// The depth of the running operation. An object serves many chains of calls at once, so its scope has none.
+    operation_depth: usize,
     /// IDs are never reused, not even by the thread's next isolate.
     pub(super) last_id: u64,
 }
@@ -128,6 +132,20 @@ thread_local! {
 }
 
 impl State {
+    fn depth(&self) -> usize {
+        match self.scopes.get(&self.current) {
+            Some(request) if self.current < FIRST_OBJECT => request.outbound.depth(),
+            _ => self.operation_depth.max(1),
+        }
+    }
+
+    /// Removes an operation whose callback is about to run.
+    pub(super) fn start_operation(&mut self, id: u64) -> Option<Operation> {
+        let operation = self.remove_operation(id)?;
+        self.operation_depth = operation.depth;
+        Some(operation)
+    }
+
     pub(super) fn remove_operation(&mut self, id: u64) -> Option<Operation> {
         let operation = self.operations.remove(&id)?;
         if let Trigger::Timer(deadline) = operation.trigger {
@@ -209,6 +227,11 @@ pub(crate) fn outbound(ctx: &Ctx<'_>) -> Result<Arc<dyn Outbound>> {
     outbound.ok_or_else(|| outside_request(ctx))
 }
 
+/// Returns the running turn's position in its chain of calls between Workers, from 1.
+pub(crate) fn depth() -> usize {
+    STATE.with_borrow(State::depth)
+}
+
 pub(super) fn add_operation(
     callback: Function<'_>,
     id: Option<u64>,
@@ -239,12 +262,14 @@ pub(super) fn add_operation_to(
         }
         .insert(id);
         let trigger = trigger(state, id);
+        let depth = state.depth();
         state.operations.insert(
             id,
             Operation {
                 owner,
                 callback,
                 trigger,
+                depth,
                 _memory: Reservation::new(OVERHEAD_BYTES),
             },
         );

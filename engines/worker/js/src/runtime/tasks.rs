@@ -64,6 +64,7 @@ pub(crate) fn register(native: &Object<'_>) -> Result<()> {
     )?;
     native.set("countOperations", Func::from(count_operations))?;
     native.set("post", Func::from(post))?;
+    native.set("postCall", Func::from(post_call))?;
     native.set("suspend", Func::from(suspend))?;
     native.set(
         "resume",
@@ -100,13 +101,23 @@ fn count_operations(id: u64) -> Option<usize> {
     })
 }
 
-/// Queues an incoming event for a scope.
+/// Queues an event that has no caller, such as an alarm. It starts a new chain of calls.
 fn post(owner: u64, callback: Function<'_>) -> Result<()> {
+    let id = post_call(owner, callback)?;
+    STATE.with_borrow_mut(|state| {
+        if let Some(operation) = state.operations.get_mut(&id) {
+            operation.depth = 1;
+        }
+    });
+    Ok(())
+}
+
+/// Queues a call from the running scope, which continues its chain of calls.
+fn post_call(owner: u64, callback: Function<'_>) -> Result<u64> {
     scope::add_operation_to(owner, callback, None, false, |state, id| {
         state.ready.push_back(id);
         Trigger::Event
     })
-    .map(drop)
 }
 
 /// Returns an operation of the running scope that waits for `resume`.
