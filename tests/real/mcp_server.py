@@ -225,7 +225,7 @@ async def check_session():
 async def check_ssh(web):
     async with connect(command=["ssh", "web1", ".local/bin/qd", "mcp"], mode="legacy") as client:
         entries = rows(await call(client, "log_query", log="/var/log/remote.log", filter="user=ada"))
-        checks.equal("the server works through ssh", [entry["source"] for entry in entries], ["remote.log"])
+        checks.equal("the server works through ssh", [entry["source"] for entry in entries], ["/var/log/remote.log"])
     async with connect("--fleet", "web1") as client:
         entries = rows(await call(client, "log_query", log="/var/log/remote.log", filter="level:>=warn", host="web1"))
         checks.equal("a host of the fleet is read", len(entries), 3)
