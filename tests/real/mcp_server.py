@@ -133,7 +133,7 @@ async def check_logs(client):
     for guess in ("/password=hunt/", "/shop:h/", "/acme-4/"):
         checks.equal(f"the filter {guess} learns nothing", rows(await call(client, "log_query", log="shop", filter=guess)), [])
     await call(client, "log_query", log="shop", by="password")
-    entry, = rows(await call(client, "log_query", log=f"{WORK}/tokyo.log", filter="source:tokyo"))
+    entry, = rows(await call(client, "log_query", log=f"{WORK}/tokyo.log", filter="source:*tokyo*"))
     checks.equal("a file is read with the settings for its path", (entry["time"], entry["fields"]["password"]),
                  ("2027-01-04T00:00:00Z", "[redacted]"))
     checks.check("logs are listed", "shop" in [row["name"] for row in rows(await call(client, "log_list"))])
