@@ -32,6 +32,12 @@ const OPTIONS: &str = "--bundle --format=esm --target=es2022 --conditions=worker
     --define:globalThis.process.env.NODE_ENV=\"development\" --define:global.process.env.NODE_ENV=\"development\" \
     --loader:.wasm=copy \
     --external:cloudflare:* --sourcemap=external --sources-content=false --log-level=error --color=false";
+/// The two files of `next/og`. Every Next.js bundle imports them, but only generating an image uses them.
+const NEXT_IMAGE_FILE: &str = r#""[^"]*/@vercel/og/(?:resvg|yoga)\.wasm\?module""#;
+const NEXT_IMAGE_EXTERNALS: [&str; 2] = [
+    "--external:*/@vercel/og/resvg.wasm?module",
+    "--external:*/@vercel/og/yoga.wasm?module",
+];
 /// Gives CommonJS packages the built-in modules. esbuild's own `require` calls a variable of this name if there is one.
 const REQUIRE_BANNER: &str = "--banner:js=import { createRequire as __qdCreateRequire } from 'node:module'; \
     const require = __qdCreateRequire('/');";
@@ -132,7 +138,7 @@ pub(crate) fn prepare(project: &Project, main: &Path, inputs: &mut Inputs) -> Re
         }
     }
     match find_esbuild(main.parent().unwrap_or(main)) {
-        Some(esbuild) => run(&esbuild, project, main, &BTreeSet::new(), inputs).map(Script::Bundled),
+        Some(esbuild) => run(&esbuild, project, main, &BTreeSet::new(), false, inputs).map(Script::Bundled),
         None => {
             inputs.is_incomplete = true;
             match is_optional {
@@ -231,11 +237,14 @@ fn find_esbuild(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Runs esbuild. The imports in `ordinary` are not Node.js modules, although they start with the name of one.
+///
+/// If a file of `next/og` is missing, it runs again with `stub_images`, which puts empty objects in their place.
 fn run(
     esbuild: &Path,
     project: &Project,
     main: &Path,
     ordinary: &BTreeSet<&str>,
+    stub_images: bool,
     inputs: &mut Inputs,
 ) -> Result<Bundle, LoadError> {
     let failed = |cause: io::Error| LoadError::new(format!("cannot run {}: {cause}", esbuild.display()), None);
@@ -247,6 +256,9 @@ fn run(
     command.arg(format!("--outfile={}", dir.join(BUNDLE_NAME).display()));
     command.arg(format!("--metafile={}", dir.join("meta.json").display()));
     command.args(node_options(config.node_compat()));
+    if stub_images {
+        command.args(NEXT_IMAGE_EXTERNALS);
+    }
     command.args(ordinary.iter().map(|path| format!("--alias:{path}={path}")));
     command.args((config.keep_names != Some(false)).then_some("--keep-names"));
     command.args(
@@ -274,9 +286,12 @@ fn run(
     inputs.add(&root.join(config.tsconfig.as_deref().unwrap_or("tsconfig.json")));
     let log = File::create(dir.join("log")).map_err(failed)?;
     if !run_to_end(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log)).map_err(failed)? {
+        let log = String::from_utf8_lossy(&fs::read(dir.join("log")).map_err(failed)?).into_owned();
+        if !stub_images && regex(&format!("Could not resolve {NEXT_IMAGE_FILE}"))?.is_match(&log) {
+            return run(esbuild, project, main, ordinary, true, inputs);
+        }
         // A failed build does not list its inputs.
         inputs.is_incomplete = true;
-        let log = String::from_utf8_lossy(&fs::read(dir.join("log")).map_err(failed)?).into_owned();
         let errors = parse_errors(&log, root, config.node_compat(), inputs)?;
         return Err(
             LoadError::join(errors).unwrap_or_else(|| failed(io::Error::other(format!("it failed\n{}", log.trim()))))
@@ -286,7 +301,7 @@ fn run(
     let metafile: Metafile = serde_json::from_str(&read_text(&dir.join("meta.json"))?).map_err(invalid)?;
     let misdirected: BTreeSet<&str> = metafile.misdirected_imports().union(ordinary).copied().collect();
     if misdirected.len() > ordinary.len() {
-        return run(esbuild, project, main, &misdirected, inputs);
+        return run(esbuild, project, main, &misdirected, stub_images, inputs);
     }
     for file in metafile.inputs.keys() {
         inputs.add(&root.join(file));
@@ -299,6 +314,8 @@ fn run(
     let code = binary
         .replace_all(&read_text(&dir.join(BUNDLE_NAME))?, "$1.buffer;")
         .into_owned();
+    let stubbed = regex(&format!("(?m)^import ([A-Za-z0-9_$]+) from {NEXT_IMAGE_FILE};$"))?;
+    let code = stubbed.replace_all(&code, "var $1 = {};").into_owned();
     let wasm_files = metafile.wasm_files(root);
     Ok(Bundle { code, map, wasm_files })
 }

@@ -25,8 +25,8 @@ pub use compile::{Program, load, load_polled};
 pub use disk_cache::default_cache_dir;
 pub use epoch::preemptible;
 pub use limiter::{Limiter, MemoryLimitError};
-pub use poll::{POLL_MEMORY_BYTES, POLL_MEMORY_EXPORT, START_EXPORT};
-use wasmtime::{Config, Engine};
+pub use poll::{POLL_MEMORY_BYTES, POLL_MEMORY_EXPORT, START_EXPORT, export_indexes};
+use wasmtime::{Config, Engine, Inlining};
 
 /// Native stack that a guest may use.
 const GUEST_STACK_BYTES: usize = 1 << 20;
@@ -56,6 +56,8 @@ pub enum Error {
 pub fn engine() -> Result<&'static Engine, Error> {
     static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
         let mut config = Config::new();
+        // Only JavaScript Workers need the garbage collector. Other guests get no heap besides their memories and tables.
+        config.gc_support(false).wasm_exceptions(false);
         config
             .epoch_interruption(true)
             .max_wasm_stack(GUEST_STACK_BYTES)
@@ -70,8 +72,10 @@ pub fn engine() -> Result<&'static Engine, Error> {
 /// Returns the engine of the modules from [`load_polled`], which the first call creates.
 pub fn polled_engine() -> Result<&'static Engine, Error> {
     static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
-        // Inlining has to stay off: Cranelift could then merge a loop's poll with one of its caller.
-        Engine::new(Config::new().max_wasm_stack(GUEST_STACK_BYTES)).map_err(|error| format!("{error:#}"))
+        let mut config = Config::new();
+        // With inlining, Cranelift could merge a loop's poll with one of its caller.
+        config.compiler_inlining(Inlining::No).max_wasm_stack(GUEST_STACK_BYTES);
+        Engine::new(&config).map_err(|error| format!("{error:#}"))
     });
     ENGINE.as_ref().map_err(|error| Error::Engine(error.clone()))
 }

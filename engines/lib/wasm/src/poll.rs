@@ -1,13 +1,18 @@
 //! Rewrites a module so that another thread can stop it, for guests that never have to resume.
 //!
 //! An epoch check may call the host, so Cranelift keeps a loop's variables on the stack around it. That makes tight
-//! loops up to 2.7 times slower. A poll only reads a byte and traps if it is set. The bytes are in a memory that is
-//! added after the module's own, so no index changes.
+//! loops up to 2.7 times slower. A poll only reads a byte and traps if it is zero. The bytes are in a memory that is
+//! added after the module's own, so no index changes. The module is validated first, so it cannot name that memory.
+//!
+//! A new memory is zero, so no code runs until the host has the means to stop it. That includes the functions which a
+//! failed instantiation leaves in an imported table.
 
 use wasm_encoder::{BlockType, Encode, ExportKind, InstructionSink, MemArg, MemoryType, SectionId};
-use wasmparser::{BinaryReader, FunctionBody, Operator, Result, Validator, WasmFeatures};
+use wasmparser::{BinaryReader, FunctionBody, Operator, Parser, Payload, Validator, WasmFeatures};
+use wasmtime::{Error, Result};
 
-/// The name under which a polled module exports the memory that it polls. Setting all its bytes stops the instance.
+/// The name under which a polled module exports the memory that it polls. The host fills it with ones to let the
+/// instance run, and with zeros to stop it.
 pub const POLL_MEMORY_EXPORT: &str = "qd:poll";
 /// The size of that memory.
 pub const POLL_MEMORY_BYTES: usize = 1 << 16;
@@ -15,7 +20,7 @@ pub const POLL_MEMORY_BYTES: usize = 1 << 16;
 pub const START_EXPORT: &str = "qd:start";
 
 /// Part of the cache key. Change it with the output of [`instrument`].
-pub(crate) const VERSION: &[u8] = b"polled-1";
+pub(crate) const VERSION: &[u8] = b"polled-2";
 
 const HEADER_BYTES: usize = 8;
 /// The sections that follow the memory section. Those from the fourth on also follow the export section.
@@ -35,10 +40,29 @@ struct Section {
     content: Vec<u8>,
 }
 
-/// Validates a core module, and adds a poll to each loop and to each function that calls another.
+/// Returns the index of each export of a core module among the items of its kind, where imports come first.
+pub fn export_indexes(source: &[u8]) -> Result<Vec<u32>> {
+    Ok(exports(source)?.iter().map(|export| export.index).collect())
+}
+
+fn exports(source: &[u8]) -> Result<Vec<wasmparser::Export<'_>>> {
+    for payload in Parser::new(0).parse_all(source) {
+        if let Payload::ExportSection(section) = payload? {
+            return Ok(section.into_iter().collect::<wasmparser::Result<Vec<_>>>()?);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Validates a core module, and adds a poll to each function, loop and bulk operation.
 pub(crate) fn instrument(source: &[u8]) -> Result<Vec<u8>> {
     let types = Validator::new_with_features(WasmFeatures::WASM3).validate_all(source)?;
     let memory_index = types.as_ref().memory_count();
+    for export in exports(source)? {
+        if [POLL_MEMORY_EXPORT, START_EXPORT].contains(&export.name) {
+            return Err(Error::msg(format!("the export name `{}` is reserved", export.name)));
+        }
+    }
     let mut reader = BinaryReader::new(source, 0);
     let mut module = reader.read_bytes(HEADER_BYTES)?.to_vec();
     let mut sections = Vec::new();
@@ -119,23 +143,15 @@ fn instrument_code(mut section: BinaryReader<'_>, memory_index: u32) -> Result<V
 
 fn instrument_function(body: &FunctionBody<'_>, memory_index: u32) -> Result<Vec<u8>> {
     let mut operators = body.get_operators_reader()?;
-    let entry = operators.original_position();
-    let mut positions = Vec::new();
-    let mut has_call = false;
+    let mut positions = vec![operators.original_position()];
     while !operators.eof() {
-        match operators.read()? {
-            Operator::Loop { .. } => positions.push(operators.original_position()),
-            Operator::Call { .. }
-            | Operator::CallIndirect { .. }
-            | Operator::CallRef { .. }
-            | Operator::ReturnCall { .. }
-            | Operator::ReturnCallIndirect { .. }
-            | Operator::ReturnCallRef { .. } => has_call = true,
-            _ => {}
+        if is_followed_by_poll(&operators.read()?) {
+            positions.push(operators.original_position());
         }
     }
-    if has_call {
-        positions.insert(0, entry);
+    if positions.len() > POLL_MEMORY_BYTES {
+        let message = format!("a function with {POLL_MEMORY_BYTES} or more loops and bulk operations is unsupported");
+        return Err(Error::msg(message));
     }
 
     let source = body.as_bytes();
@@ -147,14 +163,37 @@ fn instrument_function(body: &FunctionBody<'_>, memory_index: u32) -> Result<Vec
         copied = end;
         // Each poll reads a byte of its own. Cranelift would replace a second load of one byte with the first's result.
         let address = MemArg {
-            offset: (index % POLL_MEMORY_BYTES) as u64,
+            offset: index as u64,
             align: 0,
             memory_index,
         };
         let mut code = InstructionSink::new(&mut output);
-        code.i32_const(0).i32_load8_u(address);
+        code.i32_const(0).i32_load8_u(address).i32_eqz();
         code.if_(BlockType::Empty).unreachable().end();
     }
     output.extend_from_slice(&source[copied..]);
     Ok(output)
+}
+
+/// Returns whether an operator starts a loop, or takes a time that depends on its operands.
+fn is_followed_by_poll(operator: &Operator<'_>) -> bool {
+    matches!(
+        operator,
+        Operator::Loop { .. }
+            | Operator::MemoryCopy { .. }
+            | Operator::MemoryFill { .. }
+            | Operator::MemoryInit { .. }
+            | Operator::TableCopy { .. }
+            | Operator::TableFill { .. }
+            | Operator::TableGrow { .. }
+            | Operator::TableInit { .. }
+            | Operator::ArrayCopy { .. }
+            | Operator::ArrayFill { .. }
+            | Operator::ArrayInitData { .. }
+            | Operator::ArrayInitElem { .. }
+            | Operator::ArrayNew { .. }
+            | Operator::ArrayNewData { .. }
+            | Operator::ArrayNewDefault { .. }
+            | Operator::ArrayNewElem { .. }
+    )
 }

@@ -116,6 +116,19 @@ async fn the_limit_traps_and_a_programs_own_maximum_does_not() {
 }
 
 #[tokio::test]
+async fn programs_that_need_a_garbage_collector_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    for text in [
+        "(module (type (array i8)))",
+        "(module (tag))",
+        "(module (table 1 externref))",
+    ] {
+        let result = load(dir.path(), text, None).await;
+        assert!(matches!(result, Err(Error::Invalid(_))), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn an_endless_loop_yields() {
     let dir = tempfile::tempdir().unwrap();
     let module = load(dir.path(), &returning("(loop (br 0)) i32.const 0"), None)

@@ -147,7 +147,8 @@ fn wasm_files_are_imported_with_and_without_bundling() {
 
 #[test]
 fn node_modules_reach_imports_and_commonjs_packages() {
-    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';";
+    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';\
+                   import image from './@vercel/og/yoga.wasm?module'; globalThis.image = image;";
     let main =
         imports.to_owned() + &responding("[join('a', '../b'), pkg, own, (await import('node:os')).type()].join()");
     let package = "class A extends require('events') {}\n\

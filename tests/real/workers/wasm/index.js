@@ -81,7 +81,7 @@ const cases = {
     const [first, second] = [new Instance(linked, { env }).exports, new Instance(linked, { env: { ...env, step: new Global({ value: "i32" }, 5) } }).exports];
     first.add();
     second.add();
-    return [env.total.value, new Uint8Array(env.memory.buffer)[0], first.memory === env.memory, first.double(4)];
+    return [env.total.value, new Uint8Array(env.memory.buffer)[0], first.double(4), ...["memory", "double", "table", "total"].map((name) => first[name] === env[name])];
   },
   invalidImports: () => attempt(
     () => new Instance(linked), () => new Instance({}),

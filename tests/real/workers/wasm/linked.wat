@@ -7,6 +7,8 @@
   (import "env" "double" (func $double (param i32) (result i32)))
   (export "memory" (memory 0))
   (export "double" (func $double))
+  (export "table" (table 0))
+  (export "total" (global $total))
   (type $unary (func (param i32) (result i32)))
   (func $start (i32.store8 (i32.const 0) (call $double (global.get $step))))
   (start $start)

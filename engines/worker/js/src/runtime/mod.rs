@@ -56,4 +56,4 @@ pub(crate) use event_loop::thrown;
 pub(crate) use extension::{Extension, extension_names, require};
 pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged, unreserved_memory, within_limits};
 pub(crate) use supervisor::start;
-pub(crate) use watchdog::{abandoned, interrupter};
+pub(crate) use watchdog::{abandoned, interrupter, is_monitored};

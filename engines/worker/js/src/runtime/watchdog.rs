@@ -124,6 +124,11 @@ pub(super) fn is_abandoned() -> bool {
     MONITOR.with_borrow(|monitor| *monitor.abandoned.borrow())
 }
 
+/// Returns whether the watchdog can read this thread's CPU time, without which it stops nothing.
+pub(crate) fn is_monitored() -> bool {
+    MONITOR.with_borrow(|monitor| monitor.thread.get().is_some())
+}
+
 /// Returns the means by which the watchdog stops this thread's WebAssembly.
 pub(crate) fn interrupter() -> Arc<Interrupter> {
     MONITOR.with_borrow(|monitor| Arc::clone(&monitor.interrupter))

@@ -2,7 +2,7 @@
 const { tag, toBytes } = require("core");
 const { Store, errors: { CompileError, LinkError, RuntimeError }, items } = require("wasm/store");
 
-// The `{ id, imports, exports }` of each Module. The lists are read on first use, which waits for the compiler.
+// The `{ id, imports, exports, exportIndexes }` of each Module. The first use reads the lists and waits for the compiler.
 const modules = new WeakMap();
 
 function moduleOf(object) {
@@ -10,6 +10,7 @@ function moduleOf(object) {
   if (!module) throw new TypeError("expected a WebAssembly.Module");
   module.imports ??= native.moduleImports(module.id);
   module.exports ??= native.moduleExports(module.id);
+  module.exportIndexes ??= native.exportIndexes(module.id);
   return module;
 }
 
@@ -224,7 +225,12 @@ class Instance {
     const store = chooseStore(imports);
     store.isLinked = true;
     const indexes = native.instantiate(store, module.id, imports.map((given) => link(store, given)));
-    module.exports.forEach(([name, kind], position) => this.#exports[name] = store.objectAt(kind, indexes[position]));
+    // An item keeps its object if it was imported, or is exported twice.
+    const objects = { function: [], table: [], memory: [], global: [], tag: [] };
+    imports.forEach(({ item, value }, position) => objects[module.imports[position][2]].push(item && value));
+    module.exports.forEach(([name, kind], position) => {
+      this.#exports[name] = objects[kind][module.exportIndexes[position]] ??= store.objectAt(kind, indexes[position]);
+    });
     Object.freeze(this.#exports);
   }
 

@@ -5,10 +5,13 @@ use wasmtime::{Extern, ExternType, Global, ImportType, Instance, Mutability, Val
 
 use super::{
     exception::{Failure, Outcome},
-    function, module,
+    function,
+    limiter::LimitError,
+    module,
     store::{Access, enter},
     value,
 };
+use crate::runtime::{is_monitored, is_over_limit};
 
 /// The estimated size of an instance is this, plus a quarter of its module for its functions' and globals' entries.
 const INSTANCE_BYTES: usize = 4 << 10;
@@ -17,6 +20,11 @@ const INSTANCE_BYTES: usize = 4 << 10;
 pub(super) fn instantiate<'js>(host: Object<'js>, id: usize, imports: Vec<Object<'js>>) -> Result<Vec<usize>> {
     let (module, module_bytes) = module::find(host.ctx(), id)?;
     enter(&host, "LinkError", |access| {
+        if !is_monitored() {
+            return Err(Failure::message(
+                "cannot run WebAssembly: its CPU limit needs /proc, which is not mounted",
+            ));
+        }
         let estimate = INSTANCE_BYTES + module_bytes / 4;
         access.store.data_mut().limiter.charge(estimate)?;
         let mut items = Vec::new();
@@ -25,6 +33,10 @@ pub(super) fn instantiate<'js>(host: Object<'js>, id: usize, imports: Vec<Object
         }
         let instance = Instance::new(&mut access.store, &module, &items)?;
         access.make_interruptible(instance)?;
+        // If the limit passed during instantiation, the watchdog may have left without seeing this instance.
+        if is_over_limit() {
+            return Err(wasmtime::Error::from(LimitError).into());
+        }
         if let Some(start) = instance.get_func(&mut access.store, qd_wasm::START_EXPORT) {
             start.call(&mut access.store, &[], &mut [])?;
         }

@@ -17,7 +17,7 @@ pub(crate) struct Interrupter {
 }
 
 impl Interrupter {
-    /// Makes every instance trap at its next loop or call, now and in future.
+    /// Makes every instance trap at its next poll, now and in future.
     #[allow(unsafe_code)]
     pub(crate) fn interrupt(&self) {
         for &address in self.addresses.lock().iter() {
@@ -27,7 +27,7 @@ impl Interrupter {
             // held. No Rust code has another reference to it, and the guest only loads single bytes.
             let bytes = unsafe { std::slice::from_raw_parts(start, POLL_MEMORY_BYTES) };
             for byte in bytes {
-                byte.store(1, Relaxed);
+                byte.store(0, Relaxed);
             }
         }
     }

@@ -41,6 +41,7 @@ fn register(native: &Object<'_>) -> Result<()> {
     native.set("validate", Func::from(module::validate))?;
     native.set("moduleImports", Func::from(module::imports))?;
     native.set("moduleExports", Func::from(module::exports))?;
+    native.set("exportIndexes", Func::from(module::export_indexes))?;
     native.set("createStore", Func::from(store::create))?;
     native.set("instantiate", Func::from(instance::instantiate))?;
     native.set("call", Func::from(function::call))?;

@@ -112,10 +112,14 @@ fn throw_compile_error(ctx: &Ctx<'_>, message: &str) -> rquickjs::Error {
     error.map_or_else(|failure| failure, |error| ctx.throw(error))
 }
 
+fn registered(ctx: &Ctx<'_>, id: usize) -> Result<Arc<WasmModule>> {
+    let module = MODULES.with_borrow(|modules| modules.get(id).map(|(module, _)| Arc::clone(module)));
+    module.ok_or_else(|| Exception::throw_internal(ctx, "WebAssembly module not found"))
+}
+
 /// Returns a module's machine code and the size of its source.
 pub(super) fn find(ctx: &Ctx<'_>, id: usize) -> Result<(Module, usize)> {
-    let module = MODULES.with_borrow(|modules| modules.get(id).map(|(module, _)| Arc::clone(module)));
-    let module = module.ok_or_else(|| Exception::throw_internal(ctx, "WebAssembly module not found"))?;
+    let module = registered(ctx, id)?;
     match module.compiled() {
         Ok(compiled) => Ok((compiled.clone(), module.bytes.len())),
         Err(message) => Err(throw_compile_error(ctx, message)),
@@ -160,6 +164,12 @@ pub(super) fn imports(ctx: Ctx<'_>, id: usize) -> Result<Vec<Vec<String>>> {
 pub(super) fn own_exports(module: &Module) -> impl Iterator<Item = ExportType<'_>> {
     let is_own = |export: &ExportType<'_>| ![POLL_MEMORY_EXPORT, START_EXPORT].contains(&export.name());
     module.exports().filter(is_own)
+}
+
+/// Returns the index of each export among the module's items of its kind.
+pub(super) fn export_indexes(ctx: Ctx<'_>, id: usize) -> Result<Vec<u32>> {
+    let module = registered(&ctx, id)?;
+    qd_wasm::export_indexes(&module.bytes).map_err(|error| throw_compile_error(&ctx, &error.to_string()))
 }
 
 /// Returns `[name, kind]` for each export.

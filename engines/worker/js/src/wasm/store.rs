@@ -280,13 +280,14 @@ impl<'js> Access<'_, 'js> {
             .ok_or_else(|| Failure::message("WebAssembly object not found"))
     }
 
-    /// Lets the watchdog stop an instance.
+    /// Lets an instance run until the watchdog stops it.
     #[allow(unsafe_code)]
     pub(super) fn make_interruptible(&mut self, instance: Instance) -> Outcome<()> {
         let memory = instance.get_memory(&mut self.store, qd_wasm::POLL_MEMORY_EXPORT);
         let memory = memory.filter(|memory| memory.data_size(&self.store) == qd_wasm::POLL_MEMORY_BYTES);
         let memory = memory.ok_or_else(|| Failure::message("the WebAssembly module cannot be interrupted"))?;
         let shared = shared_store(&self.host)?;
+        memory.data_mut(&mut self.store).fill(1);
         // SAFETY: the size was checked, the memory cannot grow, and scripts never see it. It lives as long as the store,
         // whose guards are dropped before it.
         let guard = unsafe { PollGuard::new(interrupter(), memory.data_ptr(&self.store)) };

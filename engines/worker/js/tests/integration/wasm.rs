@@ -100,6 +100,47 @@ fn an_endless_start_function_fails_the_load() {
     assert!(error.location.is_some(), "{error}");
 }
 
+/// Returns the result of `body`, in which `module` is compiled from `text`.
+fn with_module(text: &str, body: &str) -> String {
+    let bytes = wat::parse_str(text).unwrap();
+    let module = format!("const module = new WebAssembly.Module(new Uint8Array({bytes:?}));");
+    TestWorker::new(&(module + &script(body))).text("/")
+}
+
+#[test]
+fn functions_of_a_failed_instance_cannot_run() {
+    let text = r#"(module (import "js" "table" (table 1 funcref)) (memory 0)
+        (func $one (result i32) (i32.const 1)) (elem (i32.const 0) $one) (data (i32.const 0) "x"))"#;
+    let body = "const table = new WebAssembly.Table({ element: 'anyfunc', initial: 1 });
+                try { new WebAssembly.Instance(module, { js: { table } }) } catch {}
+                return table.get(0)()";
+    assert_eq!(with_module(text, body), "RuntimeError: unreachable");
+}
+
+#[test]
+fn modules_that_would_defeat_polling_are_refused() {
+    let loops = format!("(module (func {}))", "loop end ".repeat(1 << 16));
+    for (text, expected) in [
+        (r#"(module (func (export "qd:start")))"#, "`qd:start` is reserved"),
+        (loops.as_str(), "65536 or more loops"),
+    ] {
+        let error = with_module(text, "new WebAssembly.Instance(module)");
+        assert!(error.starts_with("CompileError") && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn reexported_items_keep_their_objects() {
+    let text = r#"(module (import "js" "table" (table 1 funcref)) (import "js" "global" (global i32))
+        (export "table" (table 0)) (export "global" (global 0))
+        (global (export "first") (export "second") i32 (i32.const 2)))"#;
+    let body = "const table = new WebAssembly.Table({ element: 'anyfunc', initial: 1 });
+                const global = new WebAssembly.Global({ value: 'i32' }, 1);
+                const e = new WebAssembly.Instance(module, { js: { table, global } }).exports;
+                return [e.table === table, e.global === global, e.first === e.second, e.first.value]";
+    assert_eq!(with_module(text, body), "[true,true,true,2]");
+}
+
 #[test]
 fn memories_and_tables_count_towards_the_memory_limit() {
     for statement in [
