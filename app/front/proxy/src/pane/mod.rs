@@ -83,6 +83,8 @@ pub(crate) const KIND: PaneKind = {
     kind.time_mode = TimeMode::Follows;
     kind.has_handover_state = true;
     kind.has_control_socket = true;
+    // Cron triggers run the project's code without a request, so they wait like any other restored command.
+    kind.needs_confirmation = |spec| spec.args.get("cron").is_some_and(|value| value == "true");
     kind.socket_name = |spec| Some(proxy_name(spec));
     // Its requests may need the other engines, which also receive its records.
     kind.drain_order = Some(0);
@@ -346,5 +348,18 @@ fn summarize_warnings(warnings: &[String]) -> Option<String> {
 impl Drop for ProxyView {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_pane_waits_only_if_it_fires_cron_triggers() {
+        let mut spec = PaneSpec::default();
+        assert!(!KIND.waits_when_restored(&spec));
+        spec.args.insert("cron".to_owned(), "true".to_owned());
+        assert!(KIND.waits_when_restored(&spec));
     }
 }

@@ -60,7 +60,7 @@ pub(super) struct DevArgs {
     /// Project of another Worker that service bindings can call; repeatable
     #[arg(long, value_name = "PATH", value_hint = clap::ValueHint::AnyPath)]
     pub(super) service: Vec<PathBuf>,
-    /// Fire the cron triggers of the wrangler file, in UTC (default: they do not fire)
+    /// Fire the cron triggers of the Worker and of each --service, in UTC (default: they do not fire)
     #[arg(long)]
     pub(super) cron: bool,
     /// Run the scheduled handler for each request for /cdn-cgi/handler/scheduled?cron=EXPRESSION

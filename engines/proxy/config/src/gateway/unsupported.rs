@@ -206,7 +206,11 @@ pub(super) fn kind(manifest: &Manifest, findings: &mut Findings) {
     let routes_or_protects = ["Policy", "Route", "Gateway", "Ingress"]
         .iter()
         .any(|end| manifest.kind.ends_with(end));
-    if manifest.kind.as_str() == "ReferenceGrant" {
+    if manifest.kind.as_str() == "Secret" {
+        // A position would be shown with its line, which in JSON also has the Secret's data.
+        let message = format!("{manifest} is ignored");
+        findings.warnings.push(ConfigError::new(message));
+    } else if manifest.kind.as_str() == "ReferenceGrant" {
         let message = "is unsupported and ignored; `services` and `secrets` decide what a route can reach";
         findings.warnings.push(manifest.finding(message));
     } else if version.contains("gateway") || routes_or_protects {

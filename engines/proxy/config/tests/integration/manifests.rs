@@ -368,3 +368,11 @@ fn settings_that_cannot_be_applied_stay_refused() {
         );
     }
 }
+
+#[test]
+fn the_warning_for_a_secret_quotes_none_of_its_data() {
+    let secret = "---\n{apiVersion: v1, data: {tls.key: PRIVATE}, kind: Secret, metadata: {name: site}}\n";
+    let text = warnings(&load_mesh(&[secret.to_owned()]));
+    assert!(text.contains("Secret `site` is ignored"), "{text}");
+    assert!(!text.contains("PRIVATE"), "{text}");
+}
