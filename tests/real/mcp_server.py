@@ -137,7 +137,8 @@ async def check_logs(client):
     checks.equal("a file is read with the settings for its path", (entry["time"], entry["fields"]["password"]),
                  ("2027-01-04T00:00:00Z", "[redacted]"))
     checks.check("logs are listed", "shop" in [row["name"] for row in rows(await call(client, "log_list"))])
-    for log in ("/etc/shadow", f"{WORK}/link.log", f"{WORK}/notes.txt", "notes.txt", str(WORK), "/proc/1/environ", "ssh://web1/var/log/remote.log"):
+    for log in ("/etc/shadow", f"{WORK}/link.log", f"{WORK}/notes.txt", "notes.txt", str(WORK), "/proc/1/environ",
+                "ssh://web1/var/log/remote.log"):
         error = await call(client, "log_query", log=log)
         checks.check(f"{log} is refused", isinstance(error, str) and "log_list" in error, error)
     checks.check("VRL is refused", "VRL is unsupported" in await call(client, "log_query", log="shop", filter='vrl:get_env_var!("A") == ""'))
@@ -189,7 +190,8 @@ async def check_sending():
         checks.check("why names the cause", answer["verdict"] == "problem" and "8080" in rows(answer)[0]["summary"], answer)
         checks.check("and reports progress", progress and progress == sorted(progress), progress)
         refused = await call(client, "why", target=f"http://{OTHER_ADDRESS}/unnamed")
-        checks.check("another host is not contacted", "Nothing was sent to" in json.dumps(refused) and refused["verdict"] != "no_problem", refused)
+        checks.check("another host is not contacted", "Nothing was sent to" in json.dumps(refused), refused)
+        checks.check("nor called healthy", refused["verdict"] != "no_problem", refused)
         checks.equal("not even its hardware address is requested", shell(f"ip neighbour show {OTHER_ADDRESS}"), "")
     async with connect(f"--send={OTHER_ADDRESS}") as client:
         await call(client, "why", target=f"http://{OTHER_ADDRESS}/named")
