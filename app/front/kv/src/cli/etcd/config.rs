@@ -20,6 +20,12 @@ fn authority(endpoint: &str) -> Option<String> {
     )
 }
 
+/// Removes a user and password from a URL. They are not used there, and messages quote the endpoint.
+fn without_credentials(endpoint: &str) -> String {
+    let (scheme, rest) = endpoint.split_at(endpoint.find("://").map_or(0, |at| at + 3));
+    format!("{scheme}{}", rest.rsplit('@').next().unwrap_or(rest))
+}
+
 fn is_loopback(endpoint: &str) -> bool {
     authority(endpoint)
         .and_then(|text| text.parse::<SocketAddr>().ok())
@@ -85,7 +91,7 @@ impl StoreArgs {
             .map(|text| parse_user(&text, environment("PASSWORD")))
             .transpose()?;
         Ok(Config {
-            endpoints,
+            endpoints: endpoints.iter().map(|endpoint| without_credentials(endpoint)).collect(),
             tls,
             user,
             ..Config::default()
@@ -123,6 +129,11 @@ mod tests {
             config.user.is_some(),
             config.tls.ca == Some("ca.pem".into()),
         ))
+    }
+
+    #[test]
+    fn an_endpoint_loses_the_password_in_its_url() {
+        assert_eq!(resolve("--etcd http://u:hunter22@a:1", "").unwrap().0, "http://a:1");
     }
 
     #[test]
