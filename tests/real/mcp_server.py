@@ -141,7 +141,7 @@ async def check_logs(client):
                 "ssh://web1/var/log/remote.log"):
         error = await call(client, "log_query", log=log)
         checks.check(f"{log} is refused", isinstance(error, str) and "log_list" in error, error)
-    checks.check("VRL is refused", "VRL is unsupported" in await call(client, "log_query", log="shop", filter='vrl:get_env_var!("A") == ""'))
+    checks.check("VRL is refused", "VRL is unsupported" in await call(client, "log_query", log="shop", filter="vrl:true"))
     checks.check("SQL is refused", "unknown argument `sql`" in await call(client, "log_query", log="shop", sql="select 1"))
     checks.check("a bad time is explained", "yesterdy" in await call(client, "log_query", log="shop", since="yesterdy"))
 
