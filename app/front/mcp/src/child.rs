@@ -3,7 +3,8 @@
 use std::{os::unix::process::CommandExt, process::Stdio, time::Duration};
 
 use qd_command::{Failure, ResultExt};
-use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
+use qd_os::process::signal_group;
+use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
@@ -145,12 +146,12 @@ impl Drop for ProcessGroupGuard {
         let Some(group) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else {
             return;
         };
-        let _may_have_ended = kill_process_group(group, Signal::TERM);
+        signal_group(group, Signal::TERM);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 tokio::time::sleep(STOP_TIMEOUT).await;
                 // The child has not been reaped, so no other group can have its ID.
-                let _may_have_ended = kill_process_group(group, Signal::KILL);
+                signal_group(group, Signal::KILL);
                 drop(child);
             });
         }
