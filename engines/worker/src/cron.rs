@@ -47,7 +47,7 @@ struct Values(u64);
 #[derive(Debug, Clone, Copy)]
 enum Days {
     OfMonth(Values),
-    /// `L` or `L-3`: so many days before the last.
+    /// `L` or `L-N`: N days before the last day of the month.
     BeforeLast(i8),
     /// `15W`.
     WorkdayNear(i8),

@@ -102,7 +102,7 @@ pub(crate) fn report(selected: &Node, warnings: &mut Warnings) {
         names.dedup();
         let names = names.join(", ");
         let message = format!("settings for deployment and for wrangler are unsupported and have no effect: {names}");
-        // Only so many warnings are shown, and this one stands for many keys.
+        // The number of warnings shown is limited, and this one covers many keys, so it comes first.
         warnings.insert(0, (*span, message));
     }
 }
