@@ -6,6 +6,6 @@
 #[macro_export]
 macro_rules! version {
     () => {
-        "0.2.0"
+        "0.3.0"
     };
 }
