@@ -57,7 +57,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
          kv redis users, kv redis acl-log",
     ),
     // They print a document in a format of its own.
-    (ALL, "setup, host facts, logs graph, vm api"),
+    (ALL, "manual, setup, host facts, logs graph, vm api"),
     ("--filter --json", "host report, report"),
     // They have wrangler's flags and output.
     (
@@ -118,7 +118,7 @@ fn has(list: &str, command: &str) -> bool {
 }
 
 /// Returns every command below `parent` that `--help` lists.
-fn commands(house: &House, parent: &str) -> Vec<String> {
+pub(crate) fn commands(house: &House, parent: &str) -> Vec<String> {
     let help = house.ok(&Vec::from_iter(parent.split_whitespace().chain(["--help"])));
     let section = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = section

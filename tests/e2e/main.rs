@@ -74,6 +74,7 @@ mod logs_request;
 mod logs_rows;
 mod logs_services;
 mod manage;
+mod manual;
 mod memory;
 mod mirror;
 mod new_pane;

@@ -115,6 +115,8 @@ pub(crate) enum ToolCommand {
     Doctor(crate::doctor::DoctorArgs),
     /// Print a session's recorded events of the last 24 hours, including those from before a restart
     Records(Box<crate::records::RecordsArgs>),
+    /// Show a page of the manual, or search all of them
+    Manual(crate::manual::ManualArgs),
     /// Check or print the configuration, completions and the man page.
     Setup(SetupArgs),
     /// Connect standard input and output to a session's socket

@@ -5,7 +5,7 @@ use qd_command::{Cli, Command, Failure, FlagMeaning, ShortFlag, action, guard, o
 
 use crate::{
     cli::{PipeArgs, SessionCommand, StartupCommand, ToolCommand, UpgradeArgs},
-    connect, doctor, events, kill, records,
+    connect, doctor, events, kill, manual, records,
     remote::{self, forward},
     serve, sessions, setup, upgrade,
 };
@@ -64,6 +64,7 @@ impl Command for ToolCommand {
             Self::Replay { file, at } => connect::replay(cli, &file, at),
             Self::Doctor(args) => doctor::run(cli, &args),
             Self::Records(args) => records::run(cli, &args),
+            Self::Manual(args) => manual::run(&args),
             Self::Setup(args) => setup::run(cli, &args),
             Self::Bridge(args) => remote::bridge(cli, &args),
             Self::HandoverFormats => {

@@ -16,6 +16,7 @@ mod guard;
 mod guess;
 mod help;
 mod kill;
+mod man_page;
 mod manual;
 mod parser;
 mod records;

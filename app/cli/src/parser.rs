@@ -92,7 +92,7 @@ pub fn parse(fronts: Fronts, args: Vec<OsString>) -> Result<ArgMatches, clap::Er
     parse_with(fronts, named(), &args).or_else(|error| {
         let starts_with_command = || all_commands(fronts).any(|it| is_named(it, args.get(..2).unwrap_or_default()));
         if error.kind() == ErrorKind::DisplayHelp && starts_with_command() {
-            parse_with(fronts, help::with_common_flags(named()), &args).and(Err(error))
+            parse_with(fronts, help::described(named()), &args).and(Err(error))
         } else if args.iter().any(|arg| arg.to_string_lossy().contains(char::is_control)) {
             parse_or_guess(fronts, &command(fronts).styles(Styles::plain()), &args).map_err(escape_error)
         } else {
@@ -112,7 +112,7 @@ fn parse_or_guess(fronts: Fronts, all: &Command, args: &[OsString]) -> Result<Ar
             if error.kind() != ErrorKind::DisplayHelp {
                 return error;
             }
-            let described = help::with_common_flags(all.clone()).override_help(help::overview(all));
+            let described = help::described(all.clone()).override_help(help::overview(all));
             parse_with(fronts, described, args).err().unwrap_or(error)
         })
     };
@@ -129,7 +129,9 @@ fn parse_or_guess(fronts: Fronts, all: &Command, args: &[OsString]) -> Result<Ar
     let line = Translation::new(fronts, all, words)?;
     let topic = match (line.path().as_str(), line.first_operand().filter(|_| line.wants_help)) {
         ("", Some("shortcuts")) => Some(help::shortcut_list(all)),
-        ("action", Some(name)) => qd_mux::command(name).map(|action| action.help()),
+        ("action", Some(name)) => qd_mux::command(name)
+            .zip(help::manual_line("action"))
+            .map(|(action, manual)| format!("{}\n\n{manual}", action.help().trim_end())),
         _ => None,
     };
     if let Some(text) = topic {

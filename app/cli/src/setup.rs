@@ -37,7 +37,7 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
         });
     } else if s.generate_man {
         let mut out = Vec::new();
-        crate::manual::write(cli.fronts, &mut out).context("cannot write the man page")?;
+        crate::man_page::write(cli.fronts, &mut out).context("cannot write the man page")?;
         print(&String::from_utf8_lossy(&out));
     } else {
         return check(cli, &file);

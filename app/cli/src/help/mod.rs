@@ -5,9 +5,12 @@ mod kv;
 use clap::{Arg, Command, builder::Styles};
 use qd_command::words;
 
-use crate::guess::{
-    flags::is_spelled,
-    shortcuts::{self, Shortcut},
+use crate::{
+    guess::{
+        flags::is_spelled,
+        shortcuts::{self, Shortcut},
+    },
+    manual::page_of_command,
 };
 
 const EXAMPLE_COUNT: usize = 5;
@@ -111,13 +114,15 @@ const GROUPS: &[Group] = &[
             ("demo", "Solve an incident in a small shop, and try the panes"),
             ("doctor", "Check this host and terminal, and suggest fixes"),
             ("setup", "Check the configuration, or print completions"),
+            ("manual", "Read or search the manual"),
             ("help", "Print the help of a command"),
         ],
     ),
 ];
 
 const FOOTER: &str = "Listings take -o json, -n N, --sort FIELD and --filter FILTER.\n\
-    Many commands of other tools work too: `qd help shortcuts` lists them.\n";
+    Many commands of other tools work too: `qd help shortcuts` lists them.\n\
+    The manual is built in: `qd manual` lists its pages.\n";
 
 /// Returns the shortcuts whose commands this build has.
 pub(crate) fn available_shortcuts(root: &Command) -> impl Iterator<Item = &'static Shortcut> {
@@ -193,7 +198,7 @@ pub(crate) fn with_groups(command: Command) -> Command {
     let header = styles.get_header();
     let list = command_list(&command, kv::GROUPS, kv::NAME_WIDTH, |_| true);
     command.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}\n{}\n{header}Options:{header:#}\n{{options}}",
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}\n{}\n{header}Options:{header:#}\n{{options}}{{after-help}}",
         kv::FOOTER
     ))
 }
@@ -255,6 +260,30 @@ pub(crate) fn shortcut_list(root: &Command) -> String {
         .chain(shortcut_rows(root))
         .map(row)
         .collect()
+}
+
+/// Returns the parser whose help is shown. It has the common flags, and each command names its page of the manual.
+pub(crate) fn described(root: Command) -> Command {
+    with_common_flags(root).mut_subcommands(|command| name_manual_page(command, ""))
+}
+
+/// Returns the last line of the help of a command such as `kv get`.
+pub(crate) fn manual_line(path: &str) -> Option<String> {
+    page_of_command(path).map(|page| format!("Manual: qd manual {page}"))
+}
+
+fn name_manual_page(command: Command, parent: &str) -> Command {
+    let path = format!("{parent} {}", command.get_name()).trim_start().to_owned();
+    let Some(line) = manual_line(&path) else {
+        return command;
+    };
+    let text = match command.get_after_help() {
+        Some(notes) => format!("{}\n\n{line}", notes.ansi().to_string().trim_end()),
+        None => line,
+    };
+    command
+        .after_help(text)
+        .mut_subcommands(|child| name_manual_page(child, &path))
 }
 
 /// Adds the common flags that are translated before parsing. The result describes commands, and must not parse them.
