@@ -1,9 +1,6 @@
 //! The line-by-line interface for `qd-logs-view`, which indexes blocks of a file in any order. Other crates use
 //! [`crate::Scanner`].
 
-use std::borrow::Cow;
-use std::ops::Range;
-
 use crate::Entry;
 pub use crate::entry::fields::is_time_or_level;
 pub use crate::entry::{EntryParts, parse_line};
@@ -41,10 +38,7 @@ pub fn has_unlabelled_fields(format: &crate::Format) -> bool {
     format.has_unlabelled_fields()
 }
 
-/// Returns the name and span of each of a format's own fields in a line. A header has none.
-pub fn field_spans<'a>(format: &'a crate::Format, line: &'a str) -> Vec<(Cow<'a, str>, Range<usize>)> {
-    format.field_spans(line)
-}
+pub use crate::secret_columns::columns;
 
 /// Returns whether the entry's fields have been parsed already.
 #[inline]

@@ -24,6 +24,7 @@ mod resolve;
 mod route;
 mod rules;
 mod scanner;
+mod secret_columns;
 mod settings;
 mod stamp;
 

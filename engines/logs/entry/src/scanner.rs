@@ -13,6 +13,7 @@ use crate::format::level::{Level, severity};
 use crate::format::text::without_colours;
 use crate::format::{CONTINUES, Continuation, EntryState, Format, LOOKAHEAD, MAX_ENTRY_BYTES, Reader, SampleLine};
 use crate::resolve::Resolver;
+use crate::secret_columns;
 use crate::settings::SourceSettings;
 use crate::stamp::NONE;
 
@@ -85,6 +86,11 @@ impl Scanner {
     /// Decompresses a file, and converts its encoding and line ends to those that [`Scanner::scan`] reads.
     pub fn decode(input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
         crate::decode::open(input, None)
+    }
+
+    /// Returns whether the sample was CSV or TSV with a header.
+    pub fn reads_table(&self) -> bool {
+        self.reader.profile.formats.first().is_some_and(Format::is_table)
     }
 
     /// Sets the time of the log's last change. Call it when the log has grown, since times may lack a year or date.
@@ -163,18 +169,32 @@ impl ScannedEntry<'_> {
         self.raw
     }
 
+    /// Returns all lines for quoting. A column whose name announces a secret is redacted, and other secrets are not.
+    pub fn quotation(&self) -> String {
+        let first = lines(self.raw).next().map_or(self.raw, |(_, line)| line.text);
+        // A quoted cell of CSV can have several lines.
+        let is_joined = matches!(self.head, Cow::Owned(_));
+        let (row, rest) = self.raw.split_at(if is_joined { self.raw.len() } else { first.len() });
+        String::from_utf8_lossy(&[&secret_columns::redact(self.format, row), rest].concat()).into_owned()
+    }
+
     /// Returns the name of the outermost format, such as `json`, `cri` or `plain`.
     pub fn format(&self) -> &str {
         self.format.name()
     }
 
     /// Returns the first line's message without time, level and wrapper, and then the other lines without their wrapper.
-    /// Colours are removed, but other control characters are not.
+    /// Colours are removed, but other control characters are not. If the message is a whole row, as in CSV without a
+    /// message column, then a column whose name announces a secret is redacted.
     pub fn message(&self) -> String {
         if self.format.is_slow_log() {
             return self.read(|entry| entry.message().to_owned());
         }
         let mut message = self.format.message(&self.head);
+        // The redacted row may no longer match a pattern of the user's, so a message that is only a part is kept.
+        if self.format.has_unlabelled_fields() && message.as_bytes().trim_ascii() == self.head.trim_ascii() {
+            message = crate::decode::text(&secret_columns::redact(self.format, &self.head)).into_owned();
+        }
         let mut lines = lines(self.raw).map(|(_, line)| line.text);
         let mut continuation = Continuation::new(self.format, lines.next().unwrap_or_default());
         lines.for_each(|line| continuation.append(line, &mut message));

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use qd_logs_entry::Format;
-use qd_logs_entry::internal::{decode, field_spans};
-use qd_redact::{MARKER, Redactor, is_secret_field};
+use qd_logs_entry::internal::{columns, decode};
+use qd_redact::{MARKER, Redactor};
 
 use crate::split::Split;
 use crate::store::Store;
@@ -83,21 +83,15 @@ struct Part {
 /// Splits a line of `text` at its secret columns and at the separators of CSV, which become line feeds. A secret in
 /// one cell would otherwise take the following cells with it.
 fn split_columns(format: &Format, text: &mut [u8], line: Range<usize>, parts: &mut Vec<Part>) {
-    // Spans must be those of the bytes, even if they are not UTF-8.
-    let to_ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { 'x' };
-    let ascii = String::from_iter(text[line.clone()].iter().map(to_ascii));
-    let mut columns = field_spans(format, &ascii);
-    columns.sort_by_key(|(_, span)| span.start);
+    let columns = columns(format, &text[line.clone()]);
     let mut start = line.start;
     let mut add = |range, is_secret| parts.push(Part { range, is_secret });
-    for (name, span) in columns {
+    for (span, is_secret) in columns {
         let cell = line.start + span.start..line.start + span.end;
         if cell.start < start {
             continue;
         }
-        // W3C's logs have `cs(Cookie)`, and `-` for no value.
-        let value = &text[cell.clone()];
-        if value != b"-" && is_secret_field(name.trim_end_matches(')'), value) {
+        if is_secret {
             add(start..cell.start, false);
             add(cell.clone(), true);
             start = cell.end;

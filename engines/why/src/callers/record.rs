@@ -49,7 +49,7 @@ fn lines_with(path: &str, address: IpAddr) -> Vec<Line> {
         qd_service_logs::check_mount(&path)?;
         OpenLog::open(&path.to_string_lossy())?.tail(TAIL_BYTES, |entry| {
             let line = String::from_utf8_lossy(entry.raw());
-            (line.contains(&wanted) && addresses(&line).any(|own| own == address)).then(|| line.into_owned())
+            (line.contains(&wanted) && addresses(&line).any(|own| own == address)).then(|| entry.quotation())
         })
     };
     let entries = read().into_iter().flatten();

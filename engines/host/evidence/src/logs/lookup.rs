@@ -225,7 +225,7 @@ impl LogEntry {
                 ..300 => String::new(),
                 _ if is_journal => journal_message(entry).unwrap_or_default(),
                 _ if entry.raw().starts_with(b"{") => entry.message(),
-                _ => String::from_utf8_lossy(entry.raw()).into_owned(),
+                _ => entry.quotation(),
             },
             method: ["method", "request.method", "RequestMethod"]
                 .iter()

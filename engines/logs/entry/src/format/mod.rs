@@ -335,6 +335,10 @@ impl Format {
             .unwrap_or(Lookup::NeedsParse)
     }
 
+    pub(crate) fn is_table(&self) -> bool {
+        matches!(self.0.family, Family::Csv(_))
+    }
+
     /// Returns whether a header or the user's pattern names the fields, so that a line alone does not.
     pub(crate) fn has_unlabelled_fields(&self) -> bool {
         matches!(

@@ -88,3 +88,17 @@ fn padded_requests_of_the_same_instant_stay_apart() {
     scanner.scan(text.as_bytes(), &mut |entry| statuses.push(entry.http_status()));
     assert_eq!(statuses, [Some(403); 3]);
 }
+
+#[test]
+fn a_column_that_is_named_like_a_secret_is_not_quoted() {
+    let row = "2026-03-04T15:00:00Z,ERROR,ann,hunter2xyz,login failed\n".repeat(3);
+    for (last_column, message) in [
+        ("message", "login failed"),
+        ("outcome", "2026-03-04T15:00:00Z,ERROR,ann,[redacted],login failed"),
+    ] {
+        let text = format!("time,level,user,password,{last_column}\n{row}");
+        let found = scan(&text, |entry| (entry.message(), entry.quotation())).pop().unwrap();
+        assert_eq!(found.0, message);
+        assert_eq!(found.1, "2026-03-04T15:00:00Z,ERROR,ann,[redacted],login failed");
+    }
+}

@@ -18,6 +18,8 @@ use crate::formats;
 
 /// The size of each earlier part that [`OpenLog::tail_with_history`] reads. It shows which errors are usual.
 const HISTORY_BYTES: u64 = 16 << 10;
+/// The start of a file in which the header of CSV is looked for, with some rows that confirm it.
+const HEADER_SAMPLE_BYTES: u64 = 4 << 10;
 /// This many undated entries at the end of a file get the time of its last change. Earlier ones may be much older.
 const MAX_UNDATED: usize = 40;
 /// The start of a text that decides whether it is binary.
@@ -152,10 +154,17 @@ impl OpenLog {
         self.text(self.end.saturating_sub(bytes)..self.end)
     }
 
-    /// Creates a scanner for its lines, which detects their format in `sample`.
+    /// Creates a scanner for its lines, which detects their format in `sample`. CSV is detected at the file's start,
+    /// because only its header names the columns, including those with secrets.
     #[must_use]
     pub fn scanner(&self, sample: &[u8]) -> Scanner {
-        formats::scanner(&self.path, sample, self.modified())
+        let detect = |sample: &[u8]| formats::scanner(&self.path, sample, self.modified());
+        let is_partial = (sample.len() as u64) < self.end;
+        let head = is_partial
+            .then(|| self.text(0..self.end.min(HEADER_SAMPLE_BYTES)).ok())
+            .flatten();
+        let table = head.map(|head| detect(&head)).filter(Scanner::reads_table);
+        table.unwrap_or_else(|| detect(sample))
     }
 
     /// Converts the entries in the last `bytes`, and returns them with their times, oldest first.
@@ -215,6 +224,16 @@ impl OpenLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_long_csv_file_is_read_with_its_header() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let rows = "2020-01-01T00:00:01Z,ERROR,ann,hunter2xyz,refused\n".repeat(1000);
+        std::fs::write(&file, format!("time,level,user,password,outcome\n{rows}")).unwrap();
+        let log = OpenLog::open(file.path().to_str().unwrap()).unwrap();
+        let (_, message) = log.tail(1 << 10, |entry| entry.message()).unwrap().pop().unwrap();
+        assert_eq!(message, "2020-01-01T00:00:01Z,ERROR,ann,[redacted],refused");
+    }
 
     #[test]
     fn a_stray_nul_does_not_make_a_log_binary() {
