@@ -17,6 +17,8 @@ pub struct IdlePane {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IdleState {
     Failed,
+    /// A guard refuses it, so another attempt would fail too.
+    Refused,
     WaitingForEnter,
     Deferred,
 }
@@ -29,6 +31,14 @@ impl IdlePane {
             kind: kind.to_owned(),
             text: why.to_owned(),
             state: IdleState::Failed,
+        }
+    }
+
+    /// Creates the placeholder for a pane that this session never opens.
+    pub(crate) fn refused(kind: &str, reason: &str) -> Self {
+        Self {
+            state: IdleState::Refused,
+            ..Self::failed(kind, reason)
         }
     }
 
@@ -84,6 +94,7 @@ impl Pane for IdlePane {
         let (state, verb) = match self.state {
             IdleState::Failed => ("not started", "tries again"),
             IdleState::WaitingForEnter => ("waiting", "runs it"),
+            IdleState::Refused => return "not started \u{b7} Ctrl-c closes".to_owned(),
             IdleState::Deferred => return "not started".to_owned(),
         };
         format!("{state} \u{b7} Enter {verb} \u{b7} Ctrl-c closes")

@@ -65,7 +65,7 @@ impl Panes {
         }
         // Nearly every layout has a shell, so this is no error.
         if spec.kind == PaneSpec::TERMINAL && !settings.is_replay() && guard::check_pane(&spec).is_err() {
-            let placeholder = IdlePane::failed(&spec.kind, guard::NO_SHELL);
+            let placeholder = IdlePane::refused(&spec.kind, guard::NO_SHELL);
             return Preparation::Later(Box::new(Slot::new(Box::new(placeholder), spec)), PaneState::Exited);
         }
         if is_set(&spec, PaneSpec::SUSPENDED) {
