@@ -91,9 +91,10 @@ fn a_failing_service_has_one_name_and_its_errors_everywhere() {
     assert_eq!(host["work_source"], "its own log");
     assert_eq!(host["instances"][0]["pid"], app.child.id());
     assert!(host["logs"][0].as_str().unwrap().ends_with("/app.log"), "{host}");
+    assert_eq!(host["service"], "tillroll");
     let traffic = traffic_row(&house, "service:tillroll.py failing:true");
+    assert_eq!(traffic["display_name"], "tillroll");
     for row in [&host, &traffic] {
-        assert_eq!(row["service"], "tillroll");
         assert_eq!(row["other_names"][0], "tillroll.py");
         assert!((60.0..75.0).contains(&row["error_percent"].as_f64().unwrap()), "{row}");
     }
@@ -109,6 +110,23 @@ fn a_failing_service_has_one_name_and_its_errors_everywhere() {
     term.leader("p");
     term.send(format!("port {}", app.port));
     term.wait_text(&format!("Port {}: tillroll", app.port));
+}
+
+#[test]
+fn json_names_a_script_by_its_file_beside_the_shown_name() {
+    if !installed("python3") {
+        return;
+    }
+    let house = House::new();
+    let _app = App::start(&house, "daybook", "GET /cart failed");
+    let line = |args: &[&str]| serde_json::from_str::<Value>(&house.ok(args)).unwrap();
+    let service = traffic_row(&house, "service=daybook.py");
+    let request = line(&["traffic", "daybook", "--source=logs", "--count=1", "--json"]);
+    let log = line(&["logs", "list", "--filter", "name=daybook.py", "--json"]);
+    for (row, field) in [(service, "service"), (request, "service"), (log, "name")] {
+        assert_eq!(row[field], "daybook.py", "{row}");
+        assert_eq!(row["display_name"], "daybook", "{row}");
+    }
 }
 
 #[test]

@@ -204,7 +204,8 @@ impl Monitor {
         }
         let mut request = Request::from_probe(observed);
         request.caller = clients.and_then(|pids| self.inventory.caller(&pids));
-        request.service.clone_from(&service.found.info.name);
+        service.found.info.own_name().clone_into(&mut request.service);
+        request.display_name.clone_from(&service.found.info.name);
         request.fold(self.fold_path);
         Some((service, request))
     }

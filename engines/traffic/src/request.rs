@@ -34,8 +34,11 @@ const REDIS_FAULTS: [&str; 8] = [
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Request {
-    /// The name of the service that received or sent it.
+    /// The [own name](crate::ServiceInfo::own_name) of the service that received or sent it.
     pub service: String,
+    /// The name that is shown for that service.
+    #[serde(default)]
+    pub display_name: String,
     /// The summary. IDs in the shape of an HTTP request are folded.
     pub operation: Operation,
     /// The HTTP messages, as far as the source has them.

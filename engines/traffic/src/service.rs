@@ -212,7 +212,8 @@ impl TrackedService {
             if second < oldest {
                 return;
             }
-            request.service.clone_from(&info.name);
+            info.own_name().clone_into(&mut request.service);
+            request.display_name.clone_from(&info.name);
             request.fold(tick.fold_path);
             // A log does not state the port.
             request.server = info

@@ -102,6 +102,15 @@ pub struct ServiceInfo {
 }
 
 impl ServiceInfo {
+    /// Returns the name of its container, unit, script or program, which is the field `service` in JSON.
+    #[must_use]
+    pub fn own_name(&self) -> &str {
+        match &self.entity {
+            Some(entity) => entity.name.strip_suffix(".service").unwrap_or(&entity.name),
+            None => &self.name,
+        }
+    }
+
     /// Returns whether a service of a diagnosis is this one. The diagnosis knows one with a hidden socket only by its port.
     #[must_use]
     pub fn is_same(&self, service: &Service) -> bool {

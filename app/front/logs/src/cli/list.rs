@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use qd_command::{Cli, Failure, filter::FilterArgs, output};
 use qd_logs_view::plain;
+use qd_pane::service_logs::{Service, ServiceKind};
 use serde_json::{Value, json};
 
 use super::args::OutputFormat;
@@ -22,10 +23,20 @@ pub(crate) struct ListArgs {
     pub(super) filter: FilterArgs,
 }
 
+/// Returns the name of a service's unit, script or program, such as `shop.py` for the service that is shown as `shop`.
+fn own_name(service: &Service) -> &str {
+    match (service.kind, service.aliases.first()) {
+        // The first alias of these kinds is the name of the entity.
+        (ServiceKind::Unit | ServiceKind::Program, Some(name)) => name.strip_suffix(".service").unwrap_or(name),
+        _ => &service.name,
+    }
+}
+
 fn to_json(row: &ServiceRow) -> Value {
     let (rate, error) = (row.activity.rate(), row.activity.last_error.as_ref());
     json!({
-        "name": row.service.name,
+        "name": own_name(&row.service),
+        "display_name": row.service.name,
         "kind": row.service.kind.as_str(),
         "logs": row.service.locations,
         "errors_per_minute": rate.map(|rate| rate.errors.round() as u64),

@@ -164,6 +164,7 @@ fn to_json(RequestFlow { flow, origin }: &RequestFlow) -> Value {
     json!({
         "time": flow.started.to_string(),
         "service": request.service,
+        "display_name": request.display_name,
         "protocol": operation.protocol.as_str(),
         "shape": operation.shape.as_ref().map(|_| &flow.route),
         "method": origin.is_http().then_some(&flow.method),
@@ -193,7 +194,7 @@ fn to_line(RequestFlow { flow, origin }: &RequestFlow) -> String {
     let line = format!(
         "{}  {}  {:<3}  {:>6}  {:>8}  {}  {}",
         clock(flow.started),
-        request.service,
+        request.display_name,
         status_text(flow),
         text::duration(flow.duration),
         or_dash(request.size.map(Bytes)),

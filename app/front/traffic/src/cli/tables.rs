@@ -26,15 +26,10 @@ const SERVICE_HEADER: [&str; 9] = [
 struct TableRow {
     json: Value,
     cells: Vec<String>,
-    /// Replaces the field `service` in a filter.
-    searched_name: Option<String>,
 }
 
 impl Fields for TableRow {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
-        if let Some(names) = self.searched_name.as_deref().filter(|_| name == "service") {
-            return Some(ValueRef::Str(names));
-        }
         match self.json[format!("{name}_ms")].as_f64() {
             Some(millis) => Duration::try_from_secs_f64(millis / 1e3).ok().map(ValueRef::Duration),
             None => json_field(&self.json, name),
@@ -59,13 +54,13 @@ pub(super) fn check_filter(args: &TrafficArgs) -> Result<Filter, Failure> {
     ];
     let own: &[_] = match args.service {
         _ if args.pending => &[
-            (Text, "service shape state peer"),
+            (Text, "service display_name shape state peer"),
             (Number, "pid age_ms"),
             (Elapsed, "age"),
         ],
         Some(_) => &[(Text, "shape server")],
         None => &[
-            (Text, "service reason"),
+            (Text, "service display_name reason"),
             (Keyword, "protocol source"),
             (Number, "pid pending"),
             (Bool, "failing"),
@@ -160,7 +155,8 @@ fn service_row(service: &ServiceStatus) -> TableRow {
         service.protocol.map(|it| it.as_str()),
     );
     let json = json!({
-        "service": info.name,
+        "service": info.own_name(),
+        "display_name": info.name,
         "other_names": info.other_names,
         "failing": service.is_failing,
         "pid": info.pid,
@@ -198,7 +194,6 @@ fn service_row(service: &ServiceStatus) -> TableRow {
     TableRow {
         json: with_metrics(json, metrics),
         cells,
-        searched_name: Some(text::searched_name(info)),
     }
 }
 
@@ -227,7 +222,6 @@ pub(super) fn print_shapes(service: &ServiceStatus, args: &TrafficArgs) -> Resul
         TableRow {
             json: with_metrics(json!({ "shape": shape, "server": server }), Some(metrics)),
             cells,
-            searched_name: None,
         }
     };
     let mut header = vec![
@@ -268,7 +262,8 @@ pub(super) fn print_pending(status: &Status, args: &TrafficArgs) -> Result<(), F
         };
         TableRow {
             json: json!({
-                "service": request.service,
+                "service": info.own_name(),
+                "display_name": info.name,
                 "pid": request.pid,
                 "age_ms": millis(age),
                 "state": state,
@@ -276,14 +271,13 @@ pub(super) fn print_pending(status: &Status, args: &TrafficArgs) -> Result<(), F
                 "shape": shape,
             }),
             cells: vec![
-                request.service.clone(),
+                info.name.clone(),
                 or_dash(request.pid),
                 text::duration(age),
                 state.to_owned(),
                 or_dash(peer.as_ref()),
                 shape,
             ],
-            searched_name: Some(text::searched_name(info)),
         }
     };
     let services = status.services.iter();
