@@ -218,6 +218,12 @@ impl Node {
         self.sample.error.as_ref()
     }
 
+    /// Returns whether it is a replica that got no login, and whose primary reports it as online, with its lag.
+    #[must_use]
+    pub fn is_known_from_primary(&self) -> bool {
+        self.error() == Some(&Error::LoginWithheld) && self.lag_seconds.is_some()
+    }
+
     /// Notes a peer's view. The node's own role takes precedence.
     fn note(&mut self, role: Role, primary: Option<&Address>, is_reached: bool) {
         if self.role.is_none() {
@@ -387,6 +393,30 @@ impl Status {
                 )))
             }
             _ => Ok(vec![self.seed.clone()]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_online_replica_without_a_login_is_known_from_its_primary() {
+        let [primary, replica] = [1, 2].map(|port| Address::Tcp("10.0.0.1".into(), port));
+        for (state, error, expected) in [
+            ("online", Error::LoginWithheld, true),
+            ("wait_bgsave", Error::LoginWithheld, false),
+            ("online", Error::WrongLogin, false),
+        ] {
+            let info = format!("role:master\nslave0:ip=10.0.0.1,port=2,state={state},offset=0,lag=0");
+            let samples = BTreeMap::from([
+                (primary.clone(), Sample::from_info(&info, &primary)),
+                (replica.clone(), Sample::failed(error)),
+            ]);
+            let status = Status::new(&primary, samples, &[]);
+            let node = status.node(&replica).unwrap();
+            assert_eq!(node.is_known_from_primary(), expected, "{state}: {:?}", node.error());
         }
     }
 }

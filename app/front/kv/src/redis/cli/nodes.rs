@@ -9,7 +9,7 @@ use qd_command::{
 };
 use qd_core::Severity;
 use qd_kit::format;
-use qd_kv_redis::{Error, Mode, Report, Status};
+use qd_kv_redis::{Error, Mode, Node, Report, Status};
 use qd_kv_view::{CanWrite, Verdict};
 use serde_json::{Value, json};
 
@@ -119,7 +119,8 @@ impl Invocation<'_> {
             .problems
             .iter()
             .any(|problem| problem.severity >= Severity::Warn);
-        Failure::check_status((has_problem || status.nodes.iter().any(|node| node.error().is_some())).into())
+        let is_unchecked = |node: &Node| node.error().is_some() && !node.is_known_from_primary();
+        Failure::check_status((has_problem || status.nodes.iter().any(is_unchecked)).into())
     }
 
     pub(super) fn members(&self, only: &FilterArgs) -> Result<(), Failure> {
