@@ -106,6 +106,18 @@ fn the_flags_of_other_tools_select_entries() {
 }
 
 #[test]
+fn a_file_named_like_a_newer_subcommand_is_still_shown() {
+    let house = House::new();
+    house.fails(&["logs", "errors"], 2);
+    for name in ["errors", "request"] {
+        house.file(name, &numbered(1..=9));
+        assert_eq!(house.ok(&["logs", name]), numbered(1..=9));
+        assert_eq!(house.ok(&["logs", name, "-n", "1"]), numbered(9..=9));
+    }
+    assert!(house.ok(&["logs", "errors", "request"]).contains("COUNT"));
+}
+
+#[test]
 fn a_name_leads_to_one_service_or_to_the_candidates() {
     let house = House::new();
     let _programs = [
