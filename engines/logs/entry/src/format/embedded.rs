@@ -11,7 +11,7 @@ const MAX_EMBEDDED_FIELDS: usize = 512;
 const RESERVED_PREFIX: &str = "text.";
 
 /// Whether every entry has a value of this name. SQL ignores the case of names.
-pub(super) fn is_reserved(name: &str) -> bool {
+pub(crate) fn is_reserved(name: &str) -> bool {
     [
         "time", "level", "severity", "source", "body", "message", "format", "line",
     ]

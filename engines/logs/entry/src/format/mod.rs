@@ -18,7 +18,7 @@ mod dates;
 mod detect;
 mod directive;
 mod elb;
-mod embedded;
+pub(crate) mod embedded;
 mod extract;
 mod fields;
 mod fold;

@@ -9,6 +9,7 @@ use super::catalog::{CATALOG, Handling, RecordLayout, ValueEncoding};
 use super::parser::parse_object;
 use super::value::{Json, Object};
 use super::{otlp, roles};
+use crate::format::embedded::is_reserved;
 use crate::format::level::{INFO, Level, WARN, severity};
 use crate::format::record;
 use crate::settings::SourceSettings;
@@ -141,6 +142,20 @@ fn write_line(record: &Object, out: &mut Vec<u8>) {
     }
 }
 
+/// Returns the fields such as `text.level` that the JSON format would find in the original's `message`.
+///
+/// It omits them from the converted record, which has members of the plain names.
+fn prefixed_members(record: &Object, original: &Object) -> Vec<(String, Json)> {
+    if original.get("message").is_none() {
+        return Vec::new();
+    }
+    let is_from_message = |name: &str| is_reserved(name) && original.get(name).is_none();
+    (record.0.iter())
+        .filter(|(name, _)| is_from_message(name))
+        .map(|(name, value)| (format!("{MESSAGE_PREFIX}.{name}"), value.clone()))
+        .collect()
+}
+
 /// Gives a converted record all members of the original again, under their own names.
 fn restore_members(record: &mut Object, original: Object) {
     // In a filter, these names mean the file and its format unless the line itself has them.
@@ -193,7 +208,9 @@ impl RecordConverter {
     pub(super) fn write_extended(&mut self, original: Object, out: &mut Vec<u8>) {
         let mut record = self.normalize(original.clone(), &Object::default());
         if !record.0.is_empty() {
+            let prefixed = prefixed_members(&record, &original);
             restore_members(&mut record, original);
+            record.0.extend(prefixed);
         }
         write_line(&record, out);
     }

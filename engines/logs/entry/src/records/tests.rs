@@ -80,6 +80,19 @@ fn json_lines_of_a_store_keep_all_their_members() {
     assert_eq!(converted.get("source"), None);
 }
 
+#[test]
+fn json_lines_of_a_store_keep_the_prefixed_fields_of_their_message() {
+    for message in [r#"{\"level\":\"error\",\"msg\":\"a\"}"#, "level=error msg=a order=7"] {
+        let event = format!(r#"{{"timestamp":1798884000000,"message":"{message}","ingestionTime":1}}"#);
+        let (lines, _) = convert(event.as_bytes());
+        let mut levels = Vec::new();
+        Scanner::new(lines.as_bytes(), Timestamp(0)).scan(lines.as_bytes(), &mut |entry| {
+            levels.push((entry.level(), entry.field("text.level")));
+        });
+        assert_eq!(levels, [(Some(Severity::Error), Some("error".to_owned()))], "{lines}");
+    }
+}
+
 /// Returns the message of each entry of an export.
 fn messages(export: &str) -> Vec<String> {
     let (lines, _) = convert(export.as_bytes());
