@@ -179,7 +179,13 @@ pub(super) enum TableCommand {
     /// Print systemd units, failed ones first
     Units(TableArgs),
     /// Print the services that run here and who connects to whom; none of them is contacted
-    Services(TableArgs),
+    Services {
+        #[command(flatten)]
+        table: TableArgs,
+        /// With --json, also print the services that no longer run, as the table and a filter on `failing` do
+        #[arg(long)]
+        all: bool,
+    },
 }
 
 impl TableCommand {
@@ -195,7 +201,7 @@ impl TableCommand {
             Self::Sockets(table) => (TableKind::Sockets, table, None),
             Self::Cgroups(table) => (TableKind::Cgroups, table, None),
             Self::Units(table) => (TableKind::Units, table, None),
-            Self::Services(table) => (TableKind::Services, table, None),
+            Self::Services { table, .. } => (TableKind::Services, table, None),
         }
     }
 }

@@ -124,6 +124,6 @@ fn print(service: &ServiceRef, is_json: bool) -> Result<(), Failure> {
         filter: filter.compile(&TableKind::Services.schema())?,
         ..Query::default()
     };
-    print_service_table(&host, &query, is_json);
+    print_service_table(&host, &query, is_json, true);
     Ok(())
 }

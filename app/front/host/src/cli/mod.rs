@@ -123,7 +123,7 @@ fn run_table(command: &TableCommand, outer: &HostArgs) -> Result<(), Failure> {
     match command {
         TableCommand::Findings { follow: true, .. } => follow(&table),
         TableCommand::Findings { file, at, .. } => print_findings(&table, file.as_deref(), at.as_deref()),
-        TableCommand::Services(_) => print_services(&table),
+        TableCommand::Services { all, .. } => print_services(&table, *all),
         _ => print_table(kind, &table),
     }
 }
@@ -208,13 +208,23 @@ fn print_verdict(sentences: &[String]) {
         .for_each(|text| output::print_stderr(&escape_line(text)));
 }
 
-fn print_services(args: &TableArgs) -> Result<(), Failure> {
+fn print_services(args: &TableArgs, is_all: bool) -> Result<(), Failure> {
     let query = query(TableKind::Services, args)?;
-    print_service_table(&sampling::diagnose(args.duration), &query, args.json);
+    let includes_dead = is_all || args.filter.text()?.contains("failing");
+    print_service_table(&sampling::diagnose(args.duration), &query, args.json, includes_dead);
     Ok(())
 }
 
-fn print_service_table(host: &Examination, query: &Query, is_json: bool) {
+/// Removes the services that have neither a process nor a socket. Scripts take a row to mean that its service runs.
+fn without_dead_services(mut rows: serde_json::Value) -> serde_json::Value {
+    if let Some(rows) = rows.as_array_mut() {
+        rows.retain(|row| !row["pid"].is_null() || !row["addresses"][0].is_null());
+    }
+    rows
+}
+
+/// Prints services as a table or as JSON. Only the JSON depends on `includes_dead`.
+fn print_service_table(host: &Examination, query: &Query, is_json: bool, includes_dead: bool) {
     let kind = TableKind::Services;
     let sample = &host.state.sample;
     let table = crate::table(kind, &host.state, &host.facts, query);
@@ -224,6 +234,9 @@ fn print_service_table(host: &Examination, query: &Query, is_json: bool) {
         Some(files) if is_json => {
             let mut rows = table.to_json_with_edges(&edges);
             files.add_to_json(&table, &mut rows);
+            if !includes_dead {
+                rows = without_dead_services(rows);
+            }
             output::print_json(&rows);
         }
         _ => {
@@ -299,6 +312,7 @@ fn overview_json(host: &Examination, query: &Query) -> serde_json::Value {
         let table = crate::table(kind, state, &host.facts, query);
         object[kind.as_str()] = match kind {
             TableKind::Findings => findings_json(&table, &host.facts),
+            TableKind::Services => without_dead_services(table.to_json_with_edges(&edges)),
             _ => table.to_json_with_edges(&edges),
         };
     }
@@ -356,4 +370,18 @@ fn event_line(
         object["event"] = name.into();
         output::json_line(&object)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_lists_a_service_only_with_a_process_or_a_socket() {
+        let worker = json!({"name": "worker", "pid": 7, "addresses": []});
+        let hidden = json!({"name": null, "pid": null, "addresses": ["127.0.0.1:80"]});
+        let dead = json!({"name": "redis", "pid": null, "addresses": []});
+        let listed = without_dead_services(json!([worker, dead, hidden]));
+        assert_eq!(listed, json!([worker, hidden]));
+    }
 }

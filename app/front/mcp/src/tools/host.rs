@@ -102,7 +102,9 @@ fn has_host(settings: &Settings) -> bool {
 }
 
 fn table(name: &str, arguments: &Arguments, fields: &'static [&'static str]) -> Plan {
-    let command = Command::new(["host", name, "--json", "--headless"]);
+    // An assistant also needs the services that have stopped.
+    let all = (name == "services").then_some("--all");
+    let command = Command::new(["host", name, "--json", "--headless"]).args(all);
     Plan::Run(Query {
         command: with_options(command, arguments, &["filter", "sort", "since", "until"]),
         fields,
