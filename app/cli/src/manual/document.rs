@@ -6,6 +6,9 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use super::pages;
 
+/// Stands for a space at which no line may break.
+pub(super) const FIXED_SPACE: &str = "\u{a0}";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Emphasis {
     /// Its range includes the backquotes.
@@ -159,8 +162,10 @@ impl Reader<'_> {
                 Event::Start(Tag::Link { dest_url, .. }) => {
                     let label = self.append_element(text);
                     if text.plain[label] != *self.target(&dest_url) {
+                        // The words up to the page's name stay on one line.
+                        let target = self.target(&dest_url).replacen(' ', FIXED_SPACE, 2);
                         text.plain.push(' ');
-                        text.push_emphasised(&format!("({})", self.target(&dest_url)), Emphasis::Reference);
+                        text.push_emphasised(&format!("({target})"), Emphasis::Reference);
                     }
                 }
                 Event::Start(Tag::Image { .. }) => {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use clap::builder::styling::{AnsiColor, Style};
 
-use super::document::{Block, Emphasis, Text};
+use super::document::{Block, Emphasis, FIXED_SPACE, Text};
 
 const CODE_INDENT: &str = "    ";
 const COLUMN_GAP: usize = 2;
@@ -145,12 +145,13 @@ impl Layout {
         let row = |range: Range<usize>| {
             let plain = text.plain[range.clone()].trim_end();
             let range = range.start..range.start + plain.len();
+            let shown = if self.has_styles {
+                styled(text, range, base)
+            } else {
+                plain.to_owned()
+            };
             Row {
-                text: if self.has_styles {
-                    styled(text, range, base)
-                } else {
-                    plain.to_owned()
-                },
+                text: shown.replace(FIXED_SPACE, " "),
                 width: qd_ui::width(plain),
             }
         };

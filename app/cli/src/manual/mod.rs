@@ -186,8 +186,10 @@ mod tests {
 
     #[test]
     fn every_link_shows_a_command_that_opens_its_section() {
+        let mut count = 0;
         for page in pages::PAGES.iter().chain([pages::INDEX]) {
             for passage in parse(page).iter().flat_map(Block::passages) {
+                let passage = passage.replace(document::FIXED_SPACE, " ");
                 let targets = passage
                     .split("(qd manual ")
                     .skip(1)
@@ -196,8 +198,10 @@ mod tests {
                     let (name, section) = target.split_once(' ').unwrap_or((target, ""));
                     let first = headings(name, section).remove(0);
                     assert!(section.is_empty() || first == section, "{}: {target}", page.name);
+                    count += 1;
                 }
             }
         }
+        assert!(count > pages::PAGES.len());
     }
 }
