@@ -394,7 +394,7 @@ impl Walk<'_> {
         if investigation.is_passive() && self.url.is_some() {
             report(
                 Coverage::hidden("response", text!("No request was sent"))
-                    .with_remedy(text!("run it without --passive")),
+                    .with_remedy(text!("without --passive, qd requests the URL up to five times")),
             );
         }
         if self.path.is_truncated || self.path.hops.iter().filter(|it| it.is_running()).count() > MAX_OBSERVED {
