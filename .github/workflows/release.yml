@@ -29,7 +29,7 @@ jobs:
       - name: Build
         run: .ci/release dist
       - name: Run the archive's binary in a chroot with only busybox
-        run: sudo python3 tests/real/archive.py dist
+        run: sudo python3 tests/real/release/archive.py dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

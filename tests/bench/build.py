@@ -13,9 +13,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from buildlib import dry_run, generate, turbo_binary, use_fast_managers  # noqa: E402
-from containerlib import Result, isolate  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.build.buildlib import dry_run, generate, turbo_binary, use_fast_managers  # noqa: E402
+from real.lib.containerlib import Result, isolate  # noqa: E402
 
 ROUNDS = 21 if "--full" in sys.argv else 5
 PACKAGES, FILES = 50, 100

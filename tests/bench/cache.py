@@ -13,8 +13,8 @@ import sys
 import urllib.request
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from containerlib import QD, Server, isolate, run  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib.containerlib import QD, Server, isolate, run  # noqa: E402
 
 ROUNDS, REQUESTS = (9, 100_000) if "--full" in sys.argv else (3, 10_000)
 BODIES = {"1KiB": 1 << 10, "16KiB": 16 << 10, "256KiB": 256 << 10}

@@ -6,8 +6,8 @@ console.py recorder [N]     key echo and `cat` with the recorder on and off, in 
 """
 import fcntl, json, os, pty, re, select, statistics, struct, subprocess, sys, termios, time
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../real")
-from session import QD, enter_home, qd
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/..")
+from real.lib.session import QD, enter_home, qd
 
 
 class Terminal:

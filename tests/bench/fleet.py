@@ -24,10 +24,10 @@ from pathlib import Path
 
 import pyte
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "real"))
-import fleetlib
-import session
-from fleetlib import WORK, Host, fleet
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.fleet import fleetlib
+from real.lib import session
+from real.fleet.fleetlib import WORK, Host, fleet
 
 IS_FULL = "--full" in sys.argv
 PORT = 7022

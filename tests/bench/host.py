@@ -15,8 +15,8 @@ import termios
 import time
 from contextlib import ExitStack
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../real")
-from session import QD, enter_home, qd  # noqa: E402
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/..")
+from real.lib.session import QD, enter_home, qd  # noqa: E402
 
 MAX_CPU_PERCENT = 1
 MAX_PRIVATE_MB = 25

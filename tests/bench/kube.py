@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../real")
-import kubelib  # noqa: E402
-from containerlib import QD, run, wait_for  # noqa: E402
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/..")
+from real.kube import kubelib  # noqa: E402
+from real.lib.containerlib import QD, run, wait_for  # noqa: E402
 
 MAX_RATIO = 0.5
 

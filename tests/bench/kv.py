@@ -15,8 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "real"))
-from kvlib import SECRET, WORK, Etcd, ok, replicated_on, serve, until
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from real.kv.kvlib import SECRET, WORK, Etcd, ok, replicated_on, serve, until
 
 
 def etcd():

@@ -24,8 +24,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "real"))
-from kvlib import QD, SECRET, WORK, Etcd, replicated_on, serve, until
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from real.kv.kvlib import QD, SECRET, WORK, Etcd, replicated_on, serve, until
 
 CLIENTS = (32, 256)
 GOAL = 2.0

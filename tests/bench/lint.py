@@ -13,8 +13,8 @@ import sysconfig
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from containerlib import QD, run, skip  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib.containerlib import QD, run, skip  # noqa: E402
 
 ROUNDS, STEP = (3, 1) if "--full" in sys.argv else (4, 10)
 # A cached case runs on the tree that the case before it left.

@@ -9,9 +9,9 @@ import sys
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from containerlib import QD_OCI, isolate, wait_for  # noqa: E402
-from oci_bundle import Runtime, bundle  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib.containerlib import QD_OCI, isolate, wait_for  # noqa: E402
+from real.container.oci_bundle import Runtime, bundle  # noqa: E402
 
 GOAL = 0.6
 STEPS = ("create", "start", "delete")

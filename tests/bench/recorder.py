@@ -3,7 +3,7 @@
 
 By default it times queries that the index cannot narrow. Both binaries must print the same records, and the goal is five
 times the release's speed. With --loss it measures how much a kill loses under load, where the goal is under a second.
-tests/real/incident.py also measures that loss, over repeated kills and restarts.
+tests/real/session/incident.py also measures that loss, over repeated kills and restarts.
 """
 import argparse
 import contextlib
@@ -21,8 +21,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from session import QD, Session, enter_home, until
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib.session import QD, Session, enter_home, until
 
 SPEED_GOAL, LOSS_GOAL = 5, 1.0
 # Up to 64 MiB, `qd records` first verifies the whole file.

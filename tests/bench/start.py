@@ -14,8 +14,8 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-import peers  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib import peers  # noqa: E402
 
 QD = os.path.abspath(os.environ.get("QD", "target/release/qd"))
 GOAL_MS = 1

@@ -7,10 +7,10 @@ FIRECRACKER=PATH adds that binary as a peer.
 import os, resource, shutil, sys, time
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../real"))
-import vmlib
-from session import Session, cpu_seconds, qd, until
-from vmlib import Machine, config, resident
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+from real.vm import vmlib
+from real.lib.session import Session, cpu_seconds, qd, until
+from real.vm.vmlib import Machine, config, resident
 
 vmlib.ready()
 API_PEERS = {"qd": "./firecracker"} | ({"firecracker": os.environ["FIRECRACKER"]} if "FIRECRACKER" in os.environ else {})

@@ -16,9 +16,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-from containerlib import QD, isolate  # noqa: E402
-from outagelib.stage import AS_NOBODY, Service, Stage, wait_for  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.lib.containerlib import QD, isolate  # noqa: E402
+from real.host.outagelib.stage import AS_NOBODY, Service, Stage, wait_for  # noqa: E402
 
 GOAL_SECONDS = 4.0
 # Nobody asks within the first seconds of an outage, and qd takes a program that has just started for a possible crash loop.

@@ -13,9 +13,9 @@ import statistics
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
-import workerlib  # noqa: E402
-from containerlib import run  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from real.worker import workerlib  # noqa: E402
+from real.lib.containerlib import run  # noqa: E402
 
 ROUNDS, SECONDS = (5, 5) if "--full" in sys.argv else (3, 2)
 PATH = "/users/42?q=x"

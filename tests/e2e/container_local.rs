@@ -1,4 +1,4 @@
-//! `qd container run` without a runtime. tests/real/container_run.py runs containers.
+//! `qd container run` without a runtime. tests/real/container/container_run.py runs containers.
 
 use crate::harness::House;
 

@@ -1,4 +1,4 @@
-//! `qd fleet` and `ssh://` through a stand-in for ssh. `tests/real/fleet*.py` use the real one.
+//! `qd fleet` and `ssh://` through a stand-in for ssh. `tests/real/fleet/fleet*.py` use the real one.
 
 use std::path::Path;
 

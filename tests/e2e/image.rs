@@ -1,4 +1,4 @@
-//! `qd image` on an archive. tests/real/images.py covers registries.
+//! `qd image` on an archive. tests/real/container/images.py covers registries.
 
 use std::process::Command;
 

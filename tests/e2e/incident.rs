@@ -1,5 +1,5 @@
 //! An incident from its cause to its bundle, on real parts: a deploy log names an endpoint, a pipe writes it to the store, another
-//! gives it to the proxy, and requests begin to fail. `tests/real/incident.py` runs the same under a hundred kills.
+//! gives it to the proxy, and requests begin to fail. `tests/real/session/incident.py` runs the same under a hundred kills.
 
 use crate::{
     console::{append, records, status, wait_record},

@@ -1,4 +1,4 @@
-//! `qd kube` and its pane without a cluster. `tests/real/kube_pane.py` uses one.
+//! `qd kube` and its pane without a cluster. `tests/real/kube/kube_pane.py` uses one.
 
 use crate::harness::House;
 

@@ -1,4 +1,4 @@
-//! zellij's plugins, with small modules in the text format. `tests/real/zellij_plugins.py` runs real ones.
+//! zellij's plugins, with small modules in the text format. `tests/real/plugin/zellij_plugins.py` runs real ones.
 
 use crate::{
     harness::{House, until},

@@ -1,4 +1,4 @@
-//! `qd pod run` and its pane. tests/real/pod_run.py covers compiled programs, registries and signals.
+//! `qd pod run` and its pane. tests/real/pod/pod_run.py covers compiled programs, registries and signals.
 
 use crate::harness::House;
 

@@ -1,4 +1,4 @@
-//! The binary's linkage and its assumptions about the host. `tests/real/archive.py` covers the static build.
+//! The binary's linkage and its assumptions about the host. `tests/real/release/archive.py` covers the static build.
 
 use std::{
     io::{BufReader, Read, Write},

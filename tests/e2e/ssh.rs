@@ -125,7 +125,7 @@ fn a_host_with_gzip_gets_a_compressed_copy() {
     };
     let house = with_gzip("tee sent |");
     // Compressing the quick build takes as long as the timeout on a slow machine, so a small launcher of it is sent.
-    // tests/real/ssh_install.py sends qd itself.
+    // tests/real/session/ssh_install.py sends qd itself.
     let source = format!(
         "#include <unistd.h>\nint main(int count, char **words) {{ return execv({:?}, words); }}",
         qd()

@@ -13,7 +13,7 @@ fn layout(house: &House, pane: &str) {
 }
 
 /// Opens a terminal at the demo guest's prompt. Skips the test with the pane's error if there is no KVM.
-/// `tests/real/vm_emulated.py` covers the fallback.
+/// `tests/real/vm/vm_emulated.py` covers the fallback.
 pub(crate) fn demo(house: &House) -> Option<Term> {
     layout(house, "pane kind=\"vm\" { engine \"kvm\"; }");
     let t = house.term(&["--layout", "v"], 80, 24);

@@ -25,14 +25,14 @@ from pathlib import Path
 from terminal_image import render
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests/real"))
-import fleetlib  # noqa: E402
-import guestlib  # noqa: E402
-import redislib  # noqa: E402
-import trafficlib  # noqa: E402
-from readme_incident import outage  # noqa: E402
-from screen import shell, start  # noqa: E402
-from session import QD, Session, enter_home, qd  # noqa: E402
+sys.path.append(str(ROOT / "tests"))
+from real.fleet import fleetlib  # noqa: E402
+from real.vm import guestlib  # noqa: E402
+from real.kv import redislib  # noqa: E402
+from real.traffic import trafficlib  # noqa: E402
+from real.why.readme_incident import outage  # noqa: E402
+from real.lib.screen import shell, start  # noqa: E402
+from real.lib.session import QD, Session, enter_home, qd  # noqa: E402
 
 # Columns and rows.
 LAYOUT_SIZE, PANE_SIZE = (120, 44), (100, 24)
@@ -118,7 +118,7 @@ def kv() -> None:
 
 def etcd() -> None:
     # The import creates a directory and a signal handler, which belong inside the namespaces.
-    import etcdlib
+    from real.kv import etcdlib
 
     cluster = etcdlib.cluster(3, *etcdlib.QUOTA)
     with console(f'pane kind="kv" {{ etcd "{cluster.urls[0]}"; }}') as terminal:

@@ -131,7 +131,7 @@ def missing_requirement(suite: Suite, is_emulated: bool) -> str | None:
 
 def other_peer_version(suite: Suite) -> str:
     """Returns the reason to skip a benchmark whose peer has another version, or an empty string."""
-    command = [sys.executable, str(Path(__file__).resolve().parents[1] / "real/peers.py"), *suite.programs]
+    command = [sys.executable, str(Path(__file__).resolve().parents[1] / "real/lib/peers.py"), *suite.programs]
     return subprocess.check_output(command, text=True).removeprefix("skipped:").strip()
 
 

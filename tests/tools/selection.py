@@ -56,16 +56,18 @@ def reachable(roots: Iterable[str], neighbours: Callable[[str], Iterable[str]]) 
 
 
 def used_scripts(script: str) -> list[str]:
-    """Returns the files of tests/real that a script imports, or whose name ends one of its strings."""
+    """Returns the files of tests/real that a script imports, and those beside it whose name ends one of its strings."""
     text = Path(script).read_text() if Path(script).exists() else ""
-    imports = " ".join(re.findall(r"(?m)^\s*(from \w+|import .*)", text))
-    names = re.findall(r"\w+", imports) + re.findall(r"""(\w+)\.py["']""", text)
-    return [str(path) for name in names for path in (SCRIPTS / f"{name}.py", *(SCRIPTS / name).rglob("*.py"))]
+    modules = [Path(script).with_name(name) for name in re.findall(r"""(\w+)\.py["']""", text)]
+    modules += [SCRIPTS / folder / name for folder, name in re.findall(r"(?m)^\s*(?:from|import) real\.(\w+)\.(\w+)", text)]
+    for folder, names in re.findall(r"(?m)^\s*from real\.(\w+) import (\([^)]*|.*)", text):
+        modules += [SCRIPTS / folder / name for name in re.findall(r"\w+", names)]
+    return [str(path) for module in modules for path in (module.with_suffix(".py"), *module.rglob("*.py"))]
 
 
 def suite_files(suite: Suite) -> set[str]:
     """Returns patterns for the files that a suite reads, other than its crates."""
-    scripts = reachable(re.findall(rf"{SCRIPTS}/[\w.]+", f"{suite.short} {suite.full}"), used_scripts)
+    scripts = reachable(re.findall(rf"{SCRIPTS}/[\w./]+", f"{suite.short} {suite.full}"), used_scripts)
     guest = ("tests/guest/*", "tests/emulator/*") if suite.needs_guest else ()
     return {*scripts, *suite.files, *guest, *(["app/oci/*"] if suite.needs_oci_runtime else [])}
 

@@ -81,12 +81,12 @@ class Reach(InRepository):
 
     def test_a_script_or_its_input_selects_its_suites(self):
         for path, wanted in {
-            "tests/real/kv_kill.py": {"kv-kill"},
-            "tests/real/buildlib.py": {"build-turbo", "build-random", "build-remote"},
-            "tests/real/certlib.py": {"kv-redis", "kube-logs"},
-            "tests/real/outagelib/stage.py": {"outages"},
-            "tests/real/otlp.py": {"log-senders"},
-            "tests/real/tikv/Cargo.lock": {"tikv-client"},
+            "tests/real/kv/kv_kill.py": {"kv-kill"},
+            "tests/real/build/buildlib.py": {"build-turbo", "build-random", "build-remote"},
+            "tests/real/lib/certlib.py": {"kv-redis", "kube-logs"},
+            "tests/real/host/outagelib/stage.py": {"outages"},
+            "tests/real/logs/otlp.py": {"log-senders"},
+            "tests/real/kv/tikv/Cargo.lock": {"tikv-client"},
             "assets/guide/pods.md": {"guides", "vm-guides", "json-fields"},
             "app/oci/Cargo.lock": {suite.name for suite in SUITES if suite.needs_oci_runtime},
             "app/oci/src/main.rs": {suite.name for suite in SUITES if suite.needs_oci_runtime},
@@ -124,14 +124,14 @@ class Reach(InRepository):
 
 
 class Changes(InScratch):
-    SUITES = [Suite("a", "python3 tests/real/a.py", crates=("a",)), Suite("b", "true", crates=("b",)), Suite("c", "true", crates=("c",))]
+    SUITES = [Suite("a", "python3 tests/real/a/a.py", crates=("a",)), Suite("b", "true", crates=("b",)), Suite("c", "true", crates=("c",))]
 
     def setUp(self):
         super().setUp()
         write({"Cargo.toml": '[workspace]\nresolver = "3"\nmembers = ["a", "b", "c"]\n', ".gitignore": "target/\n", ".ci/base": "",
                **crate("a", "low"), **crate("b"), **crate("c"), **crate("low"), "low/src/old.rs": "fn old() {}\n",
                "b/src/gate.rs": '#[cfg(feature = "x")]\n', "c/src/lib.rs": 'include_str!("../../help.md");', "help.md": "",
-               "tests/real/a.py": "import os, library\n", "tests/real/library.py": ""})
+               "tests/real/a/a.py": "from real.lib import first, library\n", "tests/real/lib/library.py": ""})
         shell(f"{COMMIT}; git rev-parse HEAD >.ci/base; {COMMIT}; git tag start")
 
     def selected(self):
@@ -145,8 +145,8 @@ class Changes(InScratch):
             "touch 'b/src/né w.rs'": ("b", False),
             "git mv low/src/old.rs b/src/": ("ab", False),
             "rm low/src/old.rs": ("a", False),
-            "rm tests/real/library.py": ("a", False),
-            "chmod +x tests/real/a.py": ("a", False),
+            "rm tests/real/lib/library.py": ("a", False),
+            "chmod +x tests/real/a/a.py": ("a", False),
             "echo >>help.md": ("c", False),
             "echo >>b/src/gate.rs": ("b", True),
             "echo >b/src/gate.rs": ("b", True),

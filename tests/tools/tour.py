@@ -19,9 +19,9 @@ from own_load import show_own_load
 from PIL import Image
 from terminal_image import render
 
-sys.path.append(str(ROOT / "tests/real"))
-from screen import shell, start
-from session import QD, Session, enter_home
+sys.path.append(str(ROOT / "tests"))
+from real.lib.screen import shell, start
+from real.lib.session import QD, Session, enter_home
 
 GALLERY = ROOT / "assets/gallery"
 COLUMNS, ROWS = 120, 40

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "real"))
-from session import QD, cpu_seconds, enter_home, until  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from real.lib.session import QD, cpu_seconds, enter_home, until  # noqa: E402
 
 CIPHER = "TLS_AES_128_GCM_SHA256"
 SMALL, LARGE = 64, 1 << 20

@@ -7,8 +7,8 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../real"))
-import peers
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
+from real.lib import peers
 
 rounds, tree, rg, ours = int(sys.argv[1]), sys.argv[2], sys.argv[3], sys.argv[4:]
 peers.require("rg", rg)

@@ -14,8 +14,8 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../real"))
-import peers
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
+from real.lib import peers
 
 tree, rg, count, ours = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4:]
 peers.require("rg", rg)

@@ -15,8 +15,8 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../real"))
-import peers
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
+from real.lib import peers
 
 source, rg, gusts, ours = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4:]
 peers.require("rg", rg)

@@ -6,7 +6,7 @@ import random
 import string
 import time
 
-from session import QD
+from real.lib.session import QD
 
 from .base import Load
 from .mocks import mark, now

@@ -8,8 +8,8 @@ import sys
 import time
 from pathlib import Path
 
-import trafficlib
-from session import until
+from real.traffic import trafficlib
+from real.lib.session import until
 
 from . import mocks
 from .base import Load, ReplacedProcess, RotatingLog, free_address, paced, sleeper

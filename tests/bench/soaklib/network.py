@@ -5,8 +5,8 @@ import os
 import re
 import sys
 
-import trafficlib
-from session import until
+from real.traffic import trafficlib
+from real.lib.session import until
 
 from . import mocks
 from .base import Load, free_address, paced

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import containerlib
-from session import QD, enter_home
+from real.lib import containerlib
+from real.lib.session import QD, enter_home
 
 ROWS, COLUMNS = 40, 160
 # Seconds to wait for anything. The machine may be busy with other work.

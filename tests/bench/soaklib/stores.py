@@ -5,9 +5,9 @@ import contextlib
 import http.client
 import json
 
-import redislib
-import trafficlib
-from session import until
+from real.kv import redislib
+from real.traffic import trafficlib
+from real.lib.session import until
 
 from .base import Load, free_address
 from .mocks import mark, now

@@ -1,4 +1,4 @@
-//! Plans small projects in this process. tests/real/build_buck.py covers the child process and real builds.
+//! Plans small projects in this process. tests/real/build/build_buck.py covers the child process and real builds.
 
 mod unsupported;
 

@@ -1,5 +1,5 @@
 //! Both clients against scripted servers, for faults that real ones do not produce on demand.
-//! `tests/real/build_remote.py` uses the real servers.
+//! `tests/real/build/build_remote.py` uses the real servers.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 

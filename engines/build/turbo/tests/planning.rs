@@ -1,4 +1,4 @@
-//! Plans small repositories. tests/real/build_turbo.py compares larger ones with turbo itself.
+//! Plans small repositories. tests/real/build/build_turbo.py compares larger ones with turbo itself.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 

@@ -1,4 +1,4 @@
-//! The store's API on OCI layouts. tests/real/images.py covers registries and compares trees with umoci's.
+//! The store's API on OCI layouts. tests/real/container/images.py covers registries and compares trees with umoci's.
 #![allow(clippy::unwrap_used)]
 
 mod registry;

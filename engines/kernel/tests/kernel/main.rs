@@ -1,4 +1,4 @@
-//! Tests of the kernel engine. `data/debian.log` is the console of `tests/real/kernel_rust.py`; all other input is
+//! Tests of the kernel engine. `data/debian.log` is the console of `tests/real/kernel/kernel_rust.py`; all other input is
 //! written for these tests.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 

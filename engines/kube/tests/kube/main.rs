@@ -1,4 +1,4 @@
-//! The client and the engine against a scripted API server. `tests/real/kube_pane.py` uses a real one.
+//! The client and the engine against a scripted API server. `tests/real/kube/kube_pane.py` uses a real one.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

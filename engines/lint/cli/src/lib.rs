@@ -2,7 +2,7 @@
 //!
 //! ruff truncates a file and then writes its new text, so only the commands that change no source are left to it. `fix`,
 //! `suppress` and `format` compute the new text with ruff's libraries and pass it to `replace`, which leaves either text
-//! whole. `tests/real/lint_ruff.py` compares their results and output with ruff's.
+//! whole. `tests/real/lint/lint_ruff.py` compares their results and output with ruff's.
 
 mod allocator;
 mod cache;

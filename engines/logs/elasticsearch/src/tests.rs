@@ -1,4 +1,4 @@
-//! Tests against a mock of the search API. `tests/real/logs_services.py` checks the queries against OpenSearch.
+//! Tests against a mock of the search API. `tests/real/logs/logs_services.py` checks the queries against OpenSearch.
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,4 @@
-//! zellij's own plugins, from `$QD_ZELLIJ/plugins`. Each takes seconds to compile, so `tests/real/zellij_plugins.py` runs
+//! zellij's own plugins, from `$QD_ZELLIJ/plugins`. Each takes seconds to compile, so `tests/real/plugin/zellij_plugins.py` runs
 //! the others.
 
 use std::{path::PathBuf, sync::Arc};

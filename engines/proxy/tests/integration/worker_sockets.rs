@@ -1,4 +1,4 @@
-//! WebSockets of Workers: invalid input, limits and HTTP/2. `tests/real/worker_sockets.py` compares with workerd.
+//! WebSockets of Workers: invalid input, limits and HTTP/2. `tests/real/worker/worker_sockets.py` compares with workerd.
 
 use bytes::Bytes;
 use h2::ext::Protocol;

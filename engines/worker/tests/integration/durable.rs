@@ -1,4 +1,4 @@
-//! The lifecycle of Durable Objects and their data. `tests/real/worker_durable.py` compares their API with workerd.
+//! The lifecycle of Durable Objects and their data. `tests/real/worker/worker_durable.py` compares their API with workerd.
 
 use std::{
     sync::{Arc, Mutex},

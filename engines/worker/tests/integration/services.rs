@@ -1,4 +1,4 @@
-//! Cron triggers, Hyperdrive and the keys that are not applied. `tests/real/worker_services.py` compares service
+//! Cron triggers, Hyperdrive and the keys that are not applied. `tests/real/worker/worker_services.py` compares service
 //! bindings and sockets with workerd.
 
 use std::{sync::Arc, time::SystemTime};

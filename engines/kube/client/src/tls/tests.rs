@@ -1,4 +1,4 @@
-//! Chains that need no server. tests/real/kubeconfigs.py compares many more with kubectl.
+//! Chains that need no server. tests/real/kube/kubeconfigs.py compares many more with kubectl.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The `kafka` source and sink against the client's test broker, which can inject faults. `tests/real/logs_kafka.py` uses librdkafka.
+//! The `kafka` source and sink against the client's test broker, which can inject faults. `tests/real/logs/logs_kafka.py` uses librdkafka.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Tests of the reassembler. `tests/real/probe_http.py` and `probe_protocols.py` test the eBPF program.
+//! Tests of the reassembler. `tests/real/probe/probe_http.py` and `probe_protocols.py` test the eBPF program.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 

@@ -1,4 +1,4 @@
-//! The lifetime and the limits of the Cache API. `tests/real/worker_sockets.py` compares its rules with Miniflare.
+//! The lifetime and the limits of the Cache API. `tests/real/worker/worker_sockets.py` compares its rules with Miniflare.
 
 use crate::harness::{TestWorker, eval, script};
 

@@ -1,4 +1,4 @@
-//! Web Crypto against published vectors, and its limits. `tests/real/worker_apis.py` compares the rest with workerd.
+//! Web Crypto against published vectors, and its limits. `tests/real/worker/worker_apis.py` compares the rest with workerd.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Places where a Worker could differ silently from Cloudflare. `tests/real/worker_ordinary.py` compares many more.
+//! Places where a Worker could differ silently from Cloudflare. `tests/real/worker/worker_ordinary.py` compares many more.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! HTMLRewriter's streaming and limits. `tests/real/worker_apis.py` compares its results with workerd.
+//! HTMLRewriter's streaming and limits. `tests/real/worker/worker_apis.py` compares its results with workerd.
 
 use qd_worker_model::HandlerError;
 

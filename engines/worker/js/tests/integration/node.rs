@@ -1,4 +1,4 @@
-//! The compatibility flags and `AsyncLocalStorage`. tests/real/worker_node.py compares the modules with workerd.
+//! The compatibility flags and `AsyncLocalStorage`. tests/real/worker/worker_node.py compares the modules with workerd.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The `WebAssembly` API and its limits. `tests/real/worker_wasm.py` compares the details with workerd.
+//! The `WebAssembly` API and its limits. `tests/real/worker/worker_wasm.py` compares the details with workerd.
 
 use std::time::Duration;
 

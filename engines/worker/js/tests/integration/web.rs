@@ -1,4 +1,4 @@
-//! The web APIs, where they differ from workerd's or need no peer. `tests/real/worker_peers.py` compares the rest.
+//! The web APIs, where they differ from workerd's or need no peer. `tests/real/worker/worker_peers.py` compares the rest.
 
 use crate::harness::eval;
 

@@ -1,4 +1,4 @@
-//! Tests of what the comparison with Miniflare, `tests/real/worker_bindings.py`, cannot reach.
+//! Tests of what the comparison with Miniflare, `tests/real/worker/worker_bindings.py`, cannot reach.
 
 #![allow(clippy::unwrap_used)]
 

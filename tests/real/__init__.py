@@ -1,0 +1,1 @@
+"""The tests against real programs. tests/README.md describes the folders."""
