@@ -1,4 +1,5 @@
-# Runs all suites, and builds and tests the release files for both architectures. A version tag also attaches them to a draft release.
+# Runs all suites, and builds and tests the full and the server release files for both architectures.
+# A version tag also attaches them to a draft release.
 name: release
 
 on:
@@ -18,21 +19,25 @@ jobs:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        kind: [full, server]
+        include:
+          - kind: server
+            flags: --server
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y musl-tools busybox-static tmux
+          sudo apt-get install -y musl-tools mold libseccomp-dev libelf-dev zlib1g-dev busybox-static tmux
           rustup update stable
       - name: Build
-        run: .ci/release dist
+        run: .ci/release ${{ matrix.flags }} dist
       - name: Run the archive's binary in a chroot with only busybox
         run: sudo python3 tests/real/release/archive.py dist
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: ${{ matrix.kind }}-${{ matrix.runner }}
           path: dist/
 
   publish:
