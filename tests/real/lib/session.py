@@ -1,22 +1,14 @@
 """Drives the release binary (QD) in a temporary home, and reads a session's screen through tmux."""
-import atexit, json, os, re, shutil, subprocess, sys, tempfile, time
+import json, os, re, subprocess, sys, time
 
-QD = os.path.abspath(os.environ.get("QD", "target/release/qd"))
+from real.lib import harness
+
+# Some suites replace it with the path of a copy.
+QD = harness.QD
 
 
 def enter_home():
-    """Changes into a temporary directory that also holds all XDG directories; it is removed at exit."""
-    home = tempfile.mkdtemp(prefix="qd-")
-    atexit.register(shutil.rmtree, home, ignore_errors=True)
-    os.chmod(home, 0o755)
-    os.chdir(home)
-    os.mkdir("run", 0o700)
-    os.makedirs("xdg/quarterdeck")
-    open("xdg/quarterdeck/greeted", "w").close()
-    os.environ.update(HOME=home, XDG_RUNTIME_DIR=f"{home}/run", XDG_CONFIG_HOME=f"{home}/xdg", XDG_STATE_HOME=f"{home}/xdg",
-                      QD_TEST_MACHINE=home, SHELL="/bin/sh", PS1="host> ", LANG="C.UTF-8",
-                      PATH=f"{os.path.dirname(QD)}:{os.environ['PATH']}")
-    return home
+    return str(harness.enter_home(QD))
 
 
 def qd(*arguments):
