@@ -140,3 +140,22 @@ crate_link() {
   mkdir -p "$(dirname "$3")"
   ln -sfn "$files/${4:-}" "$3"
 }
+
+# Builds qd with FEATURES from COMMIT of this repository, and keeps only the binary, as FILE. Usage: release_install COMMIT FEATURES FILE
+release_install() (
+  commit=$1 file=$3
+  [ ! -x "$file" ] || return 0
+  ! planned "from the git history: a build of qd at $commit" || return 0
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "cannot build release $commit: commit not found; in a shallow clone, run git fetch --unshallow" >&2
+    return 1
+  fi
+  echo "building release $commit" >&2
+  # Not in $tools, where cargo would find this checkout's workspace and configuration above the old ones.
+  staging=$(mktemp -d) || return
+  trap 'rm -rf "$staging"' EXIT
+  git archive -o "$staging/source.tar" "$commit" && cd "$staging" && tar -xf source.tar || return
+  QD_COMMIT=$commit cargo build --quiet --locked --target-dir target --no-default-features --features "$2" --bin qd || return
+  # The rename comes last, so an interrupted copy never counts as installed.
+  install -D target/debug/qd "$file.partial" && mv "$file.partial" "$file"
+)

@@ -232,7 +232,7 @@ SUITES = [
         Suite("first-start", f"{REAL}/release/first_start.py", programs=("tmux", "ip"), needs_root=True),
         Suite("incident", None, f"{REAL}/session/incident.py 100"),
         Suite("logout", None, f"{REAL}/session/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
-        Suite("upgrade-release", None, f"{REAL}/release/upgrade_release.py", ("git", "tmux")),
+        Suite("upgrade-release", f"{REAL}/release/upgrade_release.py", programs=("tmux",), installs=("previous-release",)),
         Suite("vm-upgrade", None, f"{REAL}/vm/upgrade.py", needs_root=True, needs_guest=True, installs=("nginx",)),
     ]),
     *covering(fronts("*"), [

@@ -1,27 +1,23 @@
 #!/usr/bin/env python3
 """Upgrades a running session of the previous release, with an attached client, shells and a store that is being written to.
 
-QD_RELEASED names that release's binary. Without it, the release is built from this repository's history.
+QD_RELEASED names that release's binary. tests/run builds it once from this repository's history.
 """
 
 import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from real.lib.containerlib import Checks
+from real.lib.harness import QD, Checks, enter_home, qd, run, skip, wait_for
 from real.lib.screen import start
-from real.lib.session import QD, Session, enter_home, qd, until
+from real.lib.session import Session
 
-RELEASE = "074d8674"
-REPOSITORY = Path(__file__).resolve().parents[3]
 MAX_WRITES = 10_000
 LAYOUT = """layout {
     tab name="shells" { pane focus=true; pane; }
@@ -31,17 +27,13 @@ LAYOUT = """layout {
 checks = Checks()
 
 
-def build_release(directory: str) -> str:
-    subprocess.run(["git", "clone", "--quiet", "--no-checkout", REPOSITORY, directory], check=True)
-    subprocess.run(["git", "checkout", "--quiet", RELEASE], cwd=directory, check=True)
-    build = "cargo build --quiet --locked --target-dir target --no-default-features --features host,kv --bin qd"
-    subprocess.run(build.split(), cwd=directory, check=True)
-    return f"{directory}/target/debug/qd"
-
-
 def panes() -> list[list[object]]:
     fields = "id", "kind", "tab_name", "pid", "store_address", "exited", "crashed"
     return [[pane.get(field) for field in fields] for pane in json.loads(qd("action", "list-panes", "--json"))]
+
+
+def store_address() -> str | None:
+    return next((str(pane[4]) for pane in panes() if pane[4]), None)
 
 
 def server() -> int | None:
@@ -52,7 +44,7 @@ def write_keys(released: str, address: str, written: list[str], stop: Event) -> 
     """Writes with the old release's client, and lists the acknowledged keys. Raises an error if a write fails."""
     while not stop.wait(0.02) and len(written) < MAX_WRITES:
         key = f"order/{len(written):05}"
-        subprocess.run([released, "kv", "put", "--pd", address, key, key.upper()], check=True, stdout=subprocess.DEVNULL)
+        run(released, "kv", "put", "--pd", address, key, key.upper())
         written.append(key)
 
 
@@ -61,17 +53,17 @@ def check_upgrade(released: str, terminal: Session) -> None:
     terminal.type("kept=41; seq -f 'line %g.' 500")
     terminal.wait(r"line 500\.")
     qd("action", "note", "before the upgrade")
-    address = until(lambda: next((pane[4] for pane in panes() if pane[4]), None))
+    address = wait_for("the store", store_address)
     before, written, stop = panes(), list[str](), Event()
     with ThreadPoolExecutor(1) as pool:
         writer = pool.submit(write_keys, released, address, written, stop)
         try:
-            assert until(lambda: len(written) >= 20 or writer.done()), "no writes before the upgrade"
+            wait_for("writes before the upgrade", lambda: len(written) >= 20 or writer.done())
             # A package manager replaces the file in the same way.
             os.replace(shutil.copy(QD, "qd.new"), "qd")
-            subprocess.run(["./qd", "upgrade"], check=True)
+            run("./qd", "upgrade")
             count = len(written)
-            assert until(lambda: len(written) >= count + 20 or writer.done()), "no writes after the upgrade"
+            wait_for("writes after the upgrade", lambda: len(written) >= count + 20 or writer.done())
         finally:
             stop.set()
         writer.result()
@@ -94,23 +86,23 @@ def check_upgrade(released: str, terminal: Session) -> None:
     # The holder, which restarts the server, was started by the old release.
     assert (killed := server())
     os.kill(killed, signal.SIGKILL)
-    assert until(lambda: server() not in (None, killed) and any(pane[4] for pane in panes())), "the server or its store did not restart"
+    wait_for("the restart of the server and its store", lambda: server() not in (None, killed) and store_address())
     check_state("after a crash", 2)
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as directory:
-        released = os.path.abspath(os.environ.get("QD_RELEASED") or build_release(directory))
-        home = Path(enter_home())
-        shutil.copy(released, "qd")
-        Path("layout.kdl").write_text(LAYOUT)
-        terminal = start(home, "./qd --layout ./layout.kdl")
-        try:
-            check_upgrade(released, terminal)
-        finally:
-            subprocess.run([QD, "kill", "--all"], check=False)
-            terminal.tmux("kill-server")
-    checks.finish(f"upgrade from {RELEASE}")
+    released = os.path.abspath(os.environ.get("QD_RELEASED") or skip("QD_RELEASED is not set: tests/run builds it from the git history"))
+    home = enter_home()
+    version = run(released, "--version").stdout.strip()
+    shutil.copy(released, "qd")
+    Path("layout.kdl").write_text(LAYOUT)
+    terminal = start(home, "./qd --layout ./layout.kdl")
+    try:
+        check_upgrade(released, terminal)
+    finally:
+        run(QD, "kill", "--all", check=False)
+        terminal.tmux("kill-server")
+    checks.finish(f"upgrade from {version}")
 
 
 if __name__ == "__main__":
