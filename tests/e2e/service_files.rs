@@ -28,8 +28,7 @@ impl Drop for Shop {
     }
 }
 
-/// Starts the server, and a session with its files above a shell.
-fn start(house: &House, config: &Path) -> (Shop, Term) {
+fn start_shop(house: &House, config: &Path) -> Shop {
     // Other sessions must not take another test's server for this one.
     let name = house.path().file_name().unwrap().to_string_lossy().replace('.', "");
     let script = house.file(&format!("shop{name}.py"), SERVER);
@@ -45,6 +44,12 @@ fn start(house: &House, config: &Path) -> (Shop, Term) {
         .next()
         .unwrap()
         .unwrap();
+    shop
+}
+
+/// Starts the server, and a session with its files above a shell.
+fn start(house: &House, config: &Path) -> (Shop, Term) {
+    let shop = start_shop(house, config);
     let pane = format!("pane kind=\"files\" focus=#true {{ service \"pid:{}\"; }}", shop.0.id());
     let layout = house.file("l.kdl", &format!("layout {{ {pane}; pane; }}\n"));
     let term = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);
@@ -109,6 +114,26 @@ fn a_revert_is_recorded_and_can_be_undone() {
     term.send("y");
     assert_eq!(record(&house, "change", &config)["fields"]["verb"], "revert");
     assert_eq!(fs::read_to_string(&config).unwrap(), OLD);
+    house.ok(&["manage", "revert", "--yes", "--file", config.to_str().unwrap()]);
+    assert_eq!(fs::read_to_string(&config).unwrap(), NEW);
+}
+
+#[test]
+fn an_edit_that_only_a_tool_has_seen_is_reverted_and_the_undo_outlasts_the_tool() {
+    let house = House::new();
+    let config = house.file("shop.ini", OLD);
+    let shop = start_shop(&house, &config);
+    let mut term = house.term(&["map", &format!("pid:{}", shop.0.id())], 160, 50);
+    term.wait_text("session_ttl = 3600");
+    until("the copy", || copies(&house).contains(&OLD.to_owned()).then_some(()));
+    fs::write(&config, NEW).unwrap();
+    term.wait_text("2 + session_ttl = 0");
+    term.send(";u");
+    term.wait_text("y revert shop.ini");
+    term.send("y");
+    term.wait_text("reverted ");
+    assert_eq!(fs::read_to_string(&config).unwrap(), OLD);
+    term.hang_up();
     house.ok(&["manage", "revert", "--yes", "--file", config.to_str().unwrap()]);
     assert_eq!(fs::read_to_string(&config).unwrap(), NEW);
 }

@@ -22,6 +22,8 @@ BUS = "qd-bus"
 # These files reach a suite only if it names them, or if one of its crates includes them.
 UNREAD = ("*.md", "LICENSE-*", ".ci/base", ".github/*", "deny.toml", "rustfmt.toml", "assets/*.png", "assets/*.gif", "tests/bench/*",
           "tests/compat/*", "tests/e2e/*", "tests/peers/*", "tests/ruff.toml", "tests/tools/test_*")
+# The shell includes these pages only to show them, so they count as files that no crate includes.
+MANUAL = "assets/guide/*.md"
 FEATURE_GATE = r'\bfeature *= *["$]|CARGO_FEATURE_'
 SCRIPTS = Path("tests/real")
 
@@ -99,7 +101,7 @@ class Workspace:
 
     def built_from(self, path: str) -> set[str]:
         """Returns the crates whose code the file is part of."""
-        crates = {crate for prefix, crate in self.includes if path.startswith(prefix)}
+        crates = {crate for prefix, crate in self.includes if path.startswith(prefix) and not matches(path, [MANUAL])}
         directory = self.directory(Path(path))
         if directory and not matches(os.path.relpath(path, directory), ("tests/*", "benches/*", "examples/*", "README.md")):
             crates.add(self.names[directory])

@@ -19,6 +19,10 @@ pub const RECORD_REQUEST: &str = "\0record";
 /// The request that writes the session's pending data to its recording, and returns that file's path. It is no action.
 pub const FLUSH_REQUEST: &str = "\0flush";
 
+/// The variable with the path of a tool's socket, which the programs in its panes get. Their `QD_SESSION` is that of the
+/// session in which the tool runs, if there is one.
+pub const TOOL_SOCKET_VARIABLE: &str = "QD_TOOL_SOCKET";
+
 crate::extension! {
     /// A source of the session's data for the commands in its shells.
     SessionService {

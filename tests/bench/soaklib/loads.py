@@ -1,12 +1,12 @@
 """All loads, in the order of their visits."""
 
-from . import console, host, logs, network, project, stores, workloads
+from . import console, host, logs, network, project, service, stores, workloads
 from .base import Load
 
 LOADS: list[type[Load]] = [
     console.Terminal, console.Shell, console.Attach, console.Timeline, console.Plugin,
     logs.Logs, logs.Patterns, logs.Fields, logs.LogServices, logs.Pipeline,
-    network.Proxy, network.Worker, network.Traffic,
+    network.Proxy, network.Worker, network.Traffic, service.ServiceTab,
     stores.KeyValue, stores.Etcd, stores.Redis,
     host.Host, host.Findings, host.History, host.Services, host.Changes, host.Why, host.Kernel, host.Probe, host.Profile, host.Fleet,
     workloads.Containers, workloads.Kubernetes, workloads.KubernetesFindings, workloads.Guests, workloads.VirtualMachine, workloads.Pod,

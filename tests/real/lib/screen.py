@@ -55,9 +55,28 @@ def check_why(qd: str) -> None:
     assert f"Cause: nothing listens on {address}" in answer, answer
 
 
+def check_demo(directory: Path, qd: str) -> None:
+    """Checks that the demo finds its incident, and ends. `qd` is the shell command that runs qd."""
+    terminal = start(directory, f"{qd} demo")
+    try:
+        terminal.wait("quorum; shop answers 500")
+        terminal.keys("C-Space", "d")
+        terminal.wait("End the demo")
+        terminal.keys("y")
+        terminal.wait("exit status 0")
+    finally:
+        terminal.tmux("kill-server")
+
+
+def installed_command(home: Path, program: Path) -> str:
+    """Returns the shell command that runs qd in `home`, with nothing of the caller's environment."""
+    return f"env -i -C {home} PATH=/usr/bin:/bin LANG=C.UTF-8 TERM=xterm-256color HOME={home} XDG_RUNTIME_DIR={home} {program}"
+
+
 def check_installed(home: Path, program: Path) -> None:
-    """Runs `qd why` and the default layout in `home`, with nothing of the caller's environment."""
-    qd = f"env -i -C {home} PATH=/usr/bin:/bin LANG=C.UTF-8 TERM=xterm-256color HOME={home} XDG_RUNTIME_DIR={home} {program}"
+    """Runs `qd why`, `qd manual` and the default layout in `home`."""
+    qd = installed_command(home, program)
+    assert "Cause:" in shell(f"{qd} manual why")
     check_why(qd)
     terminal = start(home, qd)
     try:

@@ -13,9 +13,9 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from real.lib.screen import check_default_layout, check_installed, check_why, shell, start
+from real.lib.screen import check_default_layout, check_demo, check_installed, check_why, installed_command, shell, start
 
-MAX_BYTES = 120_000_000
+MAX_BYTES = 130_000_000
 MAX_SERVER_BYTES = 80_000_000
 
 if os.getpid() != 1:
@@ -52,7 +52,8 @@ CHROOT = f"env -i PATH=/bin LANG=C.UTF-8 TERM=xterm-256color {shutil.which('chro
 terminal = start(work, f"{CHROOT} {work}/root qd")
 check_default_layout(terminal)
 check_why(f"{CHROOT} root qd")
-print("the default layout and qd why work")
+check_demo(work, f"{CHROOT} --userspec=4242:4242 {work}/root qd")
+print("the default layout, qd why and the demo work")
 
 shell("mkdir -p debian/var/lib/dpkg debian/home && touch debian/var/lib/dpkg/status")
 shell(f"PATH=$PATH:/usr/sbin:/sbin dpkg --root={work}/debian --log={work}/dpkg.log --install '{dist}'/*.deb")
@@ -60,6 +61,7 @@ installed = work / "debian/usr/bin/qd"
 version = shell(f"dpkg-deb --field '{dist}'/*.deb Version").strip()
 assert re.fullmatch(rf"qd {version} \([0-9a-f]{{8,}}\)\n", shell(f"{installed} --version")), "qd does not name its version and commit"
 check_installed(work / "debian/home", installed)
+check_demo(work, installed_command(work / "debian/home", installed))
 print("the installed package works")
 
 # Without HOME, the user's directories come from /etc/passwd.

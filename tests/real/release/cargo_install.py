@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`cargo install --locked` of HEAD from a path with gcc and from a git URL with clang: cargo_install.py [path] [git]
 
-Each binary must run `qd why` and open the default layout after its checkout is deleted. Each install is a cold build, unless
+Each binary must run `qd why`, the default layout and the demo after its checkout is deleted. Each install is a cold build, unless
 CARGO_TARGET_DIR is set.
 """
 
@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from real.lib.screen import check_installed, shell
+from real.lib.screen import check_demo, check_installed, installed_command, shell
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 FORMS = {"path": "CC=gcc cargo install --path checkout/app/qd", "git": "CC=clang cargo install --git file://$PWD/checkout"}
@@ -34,4 +34,5 @@ for form in sys.argv[1:] or FORMS:
         version, commit = shell(f"{qd} --version"), shell("git rev-parse HEAD", cwd=REPOSITORY)
         assert f"({commit[:8]}" in version, version
         check_installed(work, qd)
+        check_demo(work, installed_command(work, qd))
     print(f"ok: {form}")

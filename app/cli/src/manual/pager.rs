@@ -4,13 +4,12 @@ use std::{
     env,
     ffi::OsString,
     fs::File,
-    io::{self, IsTerminal, Seek, Write},
+    io::{self, IsTerminal, Seek},
     os::unix::process::CommandExt,
     process::{Command, Stdio},
 };
 
 use qd_command::guard::is_guarded;
-use rustix::fs::{MemfdFlags, memfd_create};
 
 pub(super) struct Pager {
     command: Command,
@@ -66,8 +65,7 @@ fn has_full_less() -> bool {
 
 /// Returns a file with the text. Unlike a temporary file, it needs no writable directory.
 fn in_memory_file(text: &str) -> io::Result<File> {
-    let mut file = File::from(memfd_create("manual", MemfdFlags::CLOEXEC)?);
-    file.write_all(text.as_bytes())?;
+    let mut file = qd_os::descriptors::memory_file(text.as_bytes())?;
     file.rewind()?;
     Ok(file)
 }

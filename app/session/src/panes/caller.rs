@@ -28,6 +28,7 @@ const NOT_INHERITED: &[&str] = &[
     "QD_PANE_ID",
     "QD_SESSION",
     HOLDER_VARIABLE,
+    qd_pane::service::TOOL_SOCKET_VARIABLE,
     "SHLVL",
     "TERM",
     "TERMCAP",

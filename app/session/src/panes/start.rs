@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use qd_bus::Outlet;
 use qd_mux::{Model, PaneId, PaneSpec, PaneState};
-use qd_pane::{Pane, TerminalPane, choice::CHOOSE};
+use qd_pane::{Pane, TerminalPane, choice::CHOOSE, service::TOOL_SOCKET_VARIABLE};
 use qd_terminal::{InheritedTerminal, Link, RestoreMode, ScrollbackLimits, SpawnSpec};
 use qd_tty::Size;
 
@@ -166,8 +166,12 @@ impl Panes {
             env.extend_from_slice(&caller.set);
             env_remove.extend_from_slice(&caller.unset);
         }
-        // Commands cannot reach a tool's socket. Its programs belong to the session that the tool runs in, if any.
-        if settings.tool().is_none() {
+        // A tool's programs belong to the session that the tool runs in, if any.
+        if settings.tool().is_some() {
+            let socket = settings.sockets().socket(settings.name());
+            env.push((TOOL_SOCKET_VARIABLE.to_owned(), socket.to_string_lossy().into_owned()));
+        } else {
+            env_remove.push(TOOL_SOCKET_VARIABLE.to_owned());
             env.push(("QD_SESSION".to_owned(), settings.name().to_owned()));
             env.push((HOLDER_VARIABLE.to_owned(), holder_value(settings.name())));
             env.push(("QD_PANE_ID".to_owned(), id.0.to_string()));

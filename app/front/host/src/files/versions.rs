@@ -1,4 +1,4 @@
-//! The stored versions of files for a command: those of its session, or else those on the disk.
+//! The stored versions of files for a command: those of its tool or session, or else those on the disk.
 //!
 //! Only the session has the versions with secrets, and knows the state directory of a tool or the demo.
 
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use qd_command::{Cli, Failure, session};
+use qd_command::{Cli, Failure, service, session};
 use qd_pane::service::SessionService;
 use qd_recorder::Redaction;
 use qd_redact::Redactor;
@@ -61,7 +61,14 @@ fn serve(stream: UnixStream) -> io::Result<()> {
 }
 
 fn request(path: &str, keeps: bool) -> Option<Response> {
-    let mut stream = qd_command::service::connect(SERVICE.name)?;
+    exchange(service::connect(SERVICE.name)?, path, keeps)
+}
+
+fn request_from_tool(path: &str, keeps: bool) -> Option<Response> {
+    exchange(service::connect_to_tool(SERVICE.name)?, path, keeps)
+}
+
+fn exchange(mut stream: UnixStream, path: &str, keeps: bool) -> Option<Response> {
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     let path = path.to_owned();
     stream
@@ -92,13 +99,27 @@ impl Versions {
 
     /// Returns a file's versions, oldest first.
     pub(crate) fn list(&self, path: &str) -> Vec<Version> {
+        // If a tool has seen an edit, its pane shows that one. Otherwise it knows less than a session or the disk.
+        let from_tool = request_from_tool(path, false).map_or_else(Vec::new, |response| response.versions);
+        if from_tool.len() > 1 {
+            return from_tool;
+        }
         let from_disk = || self.disk.as_ref().map(|store| store.versions(path));
-        let listed = request(path, false).map(|response| response.versions);
-        listed.or_else(from_disk).unwrap_or_default()
+        let listed = request(path, false)
+            .map(|response| response.versions)
+            .or_else(from_disk);
+        listed.filter(|versions| !versions.is_empty()).unwrap_or(from_tool)
     }
 
     /// Stores a file's current content. Fails with the reason why it is not kept.
     pub(crate) fn keep(&self, file: &FileContent) -> Result<Storage, &'static str> {
+        // A tool's copies are deleted when it ends.
+        let in_tool = request_from_tool(&file.path, true).and_then(|response| response.kept);
+        let kept = self.keep_outside_tool(file);
+        kept.or_else(|reason| in_tool.map(|_| Storage::Memory).ok_or(reason))
+    }
+
+    fn keep_outside_tool(&self, file: &FileContent) -> Result<Storage, &'static str> {
         const RECORDER_OFF: &str = "the recorder is off";
         match (request(&file.path, true), &self.disk) {
             (Some(response), _) => response.kept.ok_or(RECORDER_OFF),
