@@ -3,13 +3,15 @@
 import json
 import os
 import sys
+from collections.abc import Callable
 
 from real.lib.harness import wait_for
+from real.lib.session import until
 from real.traffic import trafficlib
 
 from .base import Load, free_address
-from .mocks import mark
-from .rig import TIMEOUT, write
+from .mocks import mark, now
+from .rig import TIMEOUT, SessionError, write
 
 NGINX = """daemon off; master_process off; pid nginx.pid; events {{}}
 http {{
@@ -40,8 +42,10 @@ class ServiceTab(Load):
         self.port, upstream_port = (int(address.split(":")[1]) for address in (self.address, self.upstream))
         self.configure()
         write("shop/till.py", APPLICATION)
-        self.spawn(sys.executable, os.path.abspath("shop/till.py"), str(upstream_port), log="shop/till.log")
-        self.spawn("nginx", "-p", os.path.abspath("shop"), "-e", "stderr", "-c", os.path.abspath("shop/nginx.conf"))
+        # The map would show the address in that variable as a call of each service.
+        launcher = "env", "-u", "DOCKER_HOST"
+        self.spawn(*launcher, sys.executable, os.path.abspath("shop/till.py"), str(upstream_port), log="shop/till.log")
+        self.spawn(*launcher, "nginx", "-p", os.path.abspath("shop"), "-e", "stderr", "-c", os.path.abspath("shop/nginx.conf"))
         wait_for("nginx and its upstream", lambda: trafficlib.is_listening(self.port) and trafficlib.is_listening(upstream_port))
         self.options = {"service": f":{self.port}"}
 
@@ -56,33 +60,34 @@ class ServiceTab(Load):
         with trafficlib.repeating(self.tick, 1):
             self.client.wait("till")
 
-    def pane_id(self, title: str) -> int:
-        """Waits for a pane whose title starts with this text."""
+    def pane_id(self, title: str) -> int | None:
+        panes = json.loads(self.client.act("list-panes", "--json"))
+        return next((int(pane["id"]) for pane in panes if pane["title"].startswith(title)), None)
 
-        def find() -> int | None:
-            panes = json.loads(self.client.act("list-panes", "--json"))
-            return next((int(pane["id"]) for pane in panes if pane["title"].startswith(title)), None)
+    def wait(self, what: str, condition: Callable[[], object]) -> None:
+        if not until(condition, TIMEOUT):
+            raise SessionError(f"{self.name} does not show {what}:\n{self.client.screen()}{self.client.act('list-panes')}")
 
-        return wait_for(f"the pane `{title}`", find, TIMEOUT)
+    def select(self, key: str, service: str) -> None:
+        self.client.type(key)
+        self.wait(f"the log of {service}", lambda: self.pane_id(f"logs ▸ {service}"))
 
     def visit(self) -> None:
+        # The new mark must differ from the one that the previous visit wrote.
+        until(lambda: now() > self.seen)
         self.configure()
-        for key, service in (RIGHT, "till"), (LEFT, "nginx"):
-            self.client.type(key)
-            self.pane_id(f"logs ▸ {service}")
+        self.select(RIGHT, "till")
+        self.select(LEFT, "nginx")
 
-    def screen(self, kind: str) -> str:
-        return self.client.act("--pane-id", str(self.pane_id(f"{kind} ▸ nginx")), "dump-screen")
+    def newest_in(self, kind: str) -> int:
+        pane = self.pane_id(f"{kind} ▸ nginx")
+        return self.newest(self.client.act("--pane-id", str(pane), "dump-screen")) if pane else -1
 
     def check(self) -> None:
-        """Waits until the log and the configuration's diff are newer than at the previous check."""
-
-        def progress() -> int | None:
-            oldest = min(self.newest(self.screen(kind)) for kind in ("logs", "files"))
-            return oldest if oldest > self.seen else None
-
-        self.seen = wait_for(f"{self.name} to show a mark after {self.seen}", progress, TIMEOUT)
-        self.client.wait(r"nginx serves its requests(?s:.*)\d/s")
+        """Waits until the log and the configuration's diff are newer than at the previous check, and the map has a rate."""
+        self.wait(f"a mark after {self.seen}", lambda: min(self.newest_in("logs"), self.newest_in("files")) > self.seen)
+        self.seen = self.newest_in("files")
+        self.client.wait(r"\d/s")
 
     def duplicate_options(self) -> dict[str, str]:
         return {"service": f":{self.upstream.split(':')[1]}"}
