@@ -162,7 +162,7 @@ SUITES = [
         Suite("proxy-slow", None, f"{REAL}/proxy/proxy_slow.py", installs=("slowhttptest",)),
         Suite("proxy-grpc", None, f"{REAL}/proxy/grpc_proxy.py", installs=("grpcio",)),
         Suite("proxy-websocket", None, f"{REAL}/proxy/proxy_websocket.py", installs=("autobahn",)),
-        Suite("proxy-autobahn", None, f"{REAL}/proxy/proxy_autobahn.py", installs=("autobahn",)),
+        Suite("proxy-autobahn", None, f"{REAL}/proxy/proxy_autobahn.py"),
         Suite("proxy-chromium", None, f"{REAL}/proxy/proxy_chromium.py", installs=("chromium",)),
     ], installs=("nginx",)),
     *covering(fronts("worker", "proxy"), [

@@ -17,7 +17,9 @@ if not shutil.which(wstest[0]) or subprocess.run([*wstest, "--help"], capture_ou
 cases = sys.argv[1:] or ["1.*", "2.*", "3.*", "4.*", "5.*", "6.*", "7.*", "10.*"]
 tmp = tempfile.mkdtemp(prefix="proxyautobahn-")
 origin = port()
-server = subprocess.Popen([*wstest, "-m", "echoserver", "-w", f"ws://127.0.0.1:{origin}", "-u", "0"],
+# This mode sends a Close frame after an invalid frame (RFC 6455, 7.1.7). `echoserver` resets the connection and discards
+# any echo that it has not sent yet, so its results depend on timing, even without a proxy.
+server = subprocess.Popen([*wstest, "-m", "testeeserver", "-w", f"ws://127.0.0.1:{origin}", "-u", "0"],
                           cwd=tmp, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 wait(origin)
 # The suite's server takes a request only if its Host has the server's own port.

@@ -105,6 +105,24 @@ fn an_upgrade_switches_both_ends() {
 }
 
 #[test]
+fn bytes_sent_before_an_upstream_reset_reach_the_client() {
+    let origin = Origin::new();
+    let front = front(&origin);
+    let mut client = front.connect();
+    client.send("GET /ws HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+    let mut upstream = origin.accept();
+    upstream.head();
+    upstream.send("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+    assert_eq!(status(&client.head()), 101);
+    // Closing a socket with unread input resets the connection.
+    client.send("unread");
+    assert_eq!(upstream.stream.peek(&mut [0]).unwrap(), 1);
+    upstream.send("last frame");
+    drop(upstream);
+    assert_eq!(client.rest(), "last frame");
+}
+
+#[test]
 fn a_refused_upgrade_is_an_answer() {
     let origin = Origin::new();
     let front = front(&origin);
