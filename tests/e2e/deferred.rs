@@ -70,19 +70,13 @@ fn commands_start_the_pane_that_they_address() {
 }
 
 #[test]
-fn a_command_for_one_vm_starts_the_sample_without_a_name() {
-    for command in ["vm metrics", "vm api", "vm api GET /"] {
-        let house = default_session();
-        // The command fails without KVM and QEMU, but the pane still opens.
-        house.run(&Vec::from_iter(command.split(' ')));
-        assert_eq!(lazy_kinds(&house), "proxy pipeline kv search", "{command}");
-    }
-}
-
-#[test]
 fn commands_that_look_start_nothing_that_they_do_not_name() {
     let house = default_session();
     assert_eq!(house.ok(&["vm", "ls", "--json"]).trim(), "[]");
+    for command in ["vm metrics", "vm api", "vm api GET /"] {
+        let error = house.fails(&Vec::from_iter(command.split(' ')), 1);
+        assert!(error.contains("no VM is running"), "{command}: {error}");
+    }
     house.fails(&["vm", "metrics", "vm"], 1);
     house.act(&format!("list-panes --pane-id {}", pane(&house, "vm")["id"]));
     house.ok(&["--layout", "single", "attach", "-b", "other"]);

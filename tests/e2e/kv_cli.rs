@@ -340,40 +340,6 @@ fn an_etcd_watch_outlasts_a_restart_and_large_values_are_exported() {
 }
 
 #[test]
-fn client_errors_fail_a_check_only_on_request() {
-    if !is_there() {
-        return;
-    }
-    let house = House::new();
-    let etcd = Etcd::start(1, None);
-    let kv = Kv(&house, format!("--etcd {}", etcd.url(0)));
-    kv.retry("put a 1");
-    // The value is above etcd's limit of 1.5 MiB.
-    let large = house.file("large.jsonl", &lines_of_pairs(1, 1_700_000));
-    let write_too_much = || {
-        let mut import = Command::new(qd());
-        import.args(kv.args("import")).envs(house.vars());
-        let output = import.stdin(std::fs::File::open(&large).unwrap()).output().unwrap();
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-    };
-    write_too_much();
-    for (words, status) in [("check", 0), ("check --fail-on-client-errors", 1)] {
-        let output = until("a refused write during the check", || {
-            std::thread::scope(|scope| {
-                let check = scope.spawn(|| house.run(&kv.args(words)));
-                while !check.is_finished() {
-                    write_too_much();
-                }
-                let output = check.join().unwrap();
-                let has_warning = String::from_utf8_lossy(&output.stdout).contains("clients just had");
-                has_warning.then_some(output)
-            })
-        });
-        assert_eq!(output.status.code(), Some(status), "{words}");
-    }
-}
-
-#[test]
 fn the_verdict_names_an_isolated_node() {
     let house = House::new();
     let (_server, address) = serve(&house, "--data d");

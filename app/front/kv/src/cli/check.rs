@@ -32,7 +32,7 @@ pub(super) fn run(a: &CheckArgs) -> Result<(), Failure> {
         // A member holds up its clients' requests while it hashes its keys, so the counters are watched first.
         let seen = watch(&etcd);
         let compared = etcd.act(Action::Check).map(|message| print_done(&a.store, &message));
-        return compared.and(report(at, &etcd.status, &seen, a.fail_on_client_errors));
+        return compared.and(report(at, &etcd.status, &seen));
     }
     match Source::read(&a.store)? {
         Source::Own(status) => {
@@ -40,8 +40,7 @@ pub(super) fn run(a: &CheckArgs) -> Result<(), Failure> {
             for region in if a.regions.is_empty() { &all } else { &a.regions } {
                 run_command(at, &AdminCommand::Check { region: *region })?;
             }
-            let seen = observe_own(at, WATCH_TIME);
-            report(at, &ClusterStatus::default(), &seen, a.fail_on_client_errors)
+            report(at, &ClusterStatus::default(), &observe_own(at, WATCH_TIME))
         }
         Source::External(tikv) => {
             if !a.regions.is_empty() || tikv.status.client_errors(&tikv.seen).is_none() {
@@ -53,8 +52,7 @@ pub(super) fn run(a: &CheckArgs) -> Result<(), Failure> {
                 &a.store,
                 "read TiKV's error counters; `tikv-ctl consistency-check` compares its replicas",
             );
-            // The counters are all that can be checked here, so they decide the exit status.
-            report(at, &tikv.status, &watch(&tikv), true)
+            report(at, &tikv.status, &watch(&tikv))
         }
     }
 }
@@ -71,8 +69,8 @@ fn watch(store: &Attached) -> Arc<Observations> {
     store.engine.observations.load()
 }
 
-/// Prints the clients' problems. With `fails_on_rise`, fails if a counter has risen.
-fn report(at: &ClusterArgs, status: &ClusterStatus, seen: &Observations, fails_on_rise: bool) -> Result<(), Failure> {
+/// Prints the clients' problems, and fails if a counter has risen.
+fn report(at: &ClusterArgs, status: &ClusterStatus, seen: &Observations) -> Result<(), Failure> {
     let problems = status.client_problems(seen);
     let text = verdict::problems_text(&problems);
     if !at.json {
@@ -80,8 +78,7 @@ fn report(at: &ClusterArgs, status: &ClusterStatus, seen: &Observations, fails_o
     } else if !text.is_empty() {
         print_stderr(text.trim_end());
     }
-    let has_risen = problems.iter().any(|problem| problem.severity >= Severity::Warn);
-    Failure::check_status((fails_on_rise && has_risen).into())
+    Failure::check_status(problems.iter().any(|problem| problem.severity >= Severity::Warn).into())
 }
 
 /// Reads the metrics of each process of our own store, and again after `watch_time` if any has counted an error.

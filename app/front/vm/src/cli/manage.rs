@@ -27,6 +27,12 @@ pub(super) const VMS: ControlSockets = ControlSockets {
     check_name: |name| names::check(name).map_err(Failure::usage),
 };
 
+/// Returns the name of the VM that a command only reads. Without a name that is the running one, and nothing starts.
+fn name_to_read(name: Option<&str>) -> Result<String, Failure> {
+    let running = ControlSockets { pane_name: None, ..VMS };
+    running.find(name).map(|(name, _)| name)
+}
+
 fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<Value, Failure> {
     let (name, path) = VMS.find(name)?;
     let response = runtime()?.block_on(client::ask(&path, method, target, body));
@@ -160,14 +166,15 @@ pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn metrics(w: &TargetArgs) -> Result<(), Failure> {
-    let state = request(w.name.as_deref(), "GET", "/qd/state", None)?;
+    let name = name_to_read(w.name.as_deref())?;
+    let state = request(Some(&name), "GET", "/qd/state", None)?;
     print_json(&format_args!("{state:#}"));
     Ok(())
 }
 
 pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
     let (Some(method), Some(path)) = (&a.method, &a.path) else {
-        let (_, socket) = VMS.find(a.name.as_deref())?;
+        let (_, socket) = VMS.find(Some(&name_to_read(a.name.as_deref())?))?;
         print_data(&format!("{}\n", socket.display()));
         return Ok(());
     };
@@ -178,7 +185,12 @@ pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
             "invalid path `{path}`: it must start with a slash"
         )));
     }
-    let response = request(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
+    let method = method.to_uppercase();
+    let name = match method.as_str() {
+        "GET" => Some(name_to_read(a.name.as_deref())?),
+        _ => a.name.clone(),
+    };
+    let response = request(name.as_deref(), &method, path, body.as_ref())?;
     if !response.is_null() {
         print_json(&format_args!("{response:#}"));
     }

@@ -72,9 +72,6 @@ pub(crate) struct CheckArgs {
     /// Region IDs (default: all)
     #[arg(conflicts_with = "etcd")]
     pub(crate) regions: Vec<u64>,
-    /// Also exit with status 1 if a counter of client errors rises meanwhile (always on for TiKV and Redis)
-    #[arg(long)]
-    pub(crate) fail_on_client_errors: bool,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }

@@ -94,7 +94,7 @@ pub(crate) enum KvCommand {
     Split(SplitArgs),
     /// Merge a region with the next one
     Merge(MergeArgs),
-    /// Check that the replicas are consistent, and report the errors that clients receive meanwhile
+    /// Check that the replicas are consistent, and exit with status 1 if a counter of client errors rises meanwhile
     Check(OrRedis<CheckArgs>),
     /// Inject a fault: kill, start, pause or isolate a node
     Node(NodeArgs),
