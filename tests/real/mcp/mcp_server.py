@@ -137,7 +137,7 @@ async def check_logs(client):
     entry, = rows(await call(client, "log_query", log=f"{WORK}/tokyo.log", filter="source:*tokyo*"))
     checks.equal("a file is read with the settings for its path", (entry["time"], entry["fields"]["password"]),
                  ("2027-01-04T00:00:00Z", "[redacted]"))
-    checks.check("logs are listed", "shop" in [row["name"] for row in rows(await call(client, "log_list"))])
+    checks.check("logs are listed", "shop" in [row["display_name"] for row in rows(await call(client, "log_list"))])
     for log in ("/etc/shadow", f"{WORK}/link.log", f"{WORK}/notes.txt", "notes.txt", str(WORK), "/proc/1/environ",
                 "ssh://web1/var/log/remote.log"):
         error = await call(client, "log_query", log=log)

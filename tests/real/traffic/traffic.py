@@ -69,11 +69,11 @@ def check_probe(_nginx):
         [services], [shop], [pending], failed = measure(load, [], ["8080", "--calls"], ["--pending"],
                                                         ["nginx", "--har=a.har", "--filter=~c 503"])
     assert table(services, "service", "source", "protocol", "requests", "errors", "pending") == {
-        "nginx": ("probe", "http1", 20, 2, 1), "shop": ("probe", "http1", 20, 2, 1), "redis-server": ("probe", "redis", 21, 0, 0),
+        "nginx": ("probe", "http1", 20, 2, 1), "shop.py": ("probe", "http1", 20, 2, 1), "redis-server": ("probe", "redis", 21, 0, 0),
     }, services
     assert shop["p95_ms"] >= 97 and [(call["server"], call["requests"]) for call in shop["calls"]] == [("127.0.0.1:6379", 21)], shop
     assert sorted((row["service"], row["state"]) for row in pending) == [
-        ("nginx", "calling"), ("nginx", "serving"), ("redis-server", "waits by design"), ("shop", "serving")], pending
+        ("nginx", "calling"), ("nginx", "serving"), ("redis-server", "waits by design"), ("shop.py", "serving")], pending
     assert [(request["path"], request["error"]) for request in failed] == [("/pay", "503")] * 2, failed
     har = Path("a.har").read_text()
     assert len(json.loads(har)["log"]["entries"]) == 2 and "Authorization" in har and "marmalade" not in har, har
@@ -101,7 +101,7 @@ def check_logs_without_root(nginx):
 def check_tracing_off(_nginx):
     [[services]] = measure(orders, [], prefix=["env", "QD_HOST_TRACE=off"])
     assert table(services, "service", "source", "requests") == {
-        "nginx": ("log", 20), "shop": (None, None), "redis-server": (None, None)}, services
+        "nginx": ("log", 20), "shop.py": (None, None), "redis-server": (None, None)}, services
 
 
 def check_saved_output_is_no_access_log(_nginx):
@@ -112,7 +112,7 @@ def check_saved_output_is_no_access_log(_nginx):
             subprocess.run([QD, "traffic", "nginx", "--json", "--count=3", "--source=logs"], stdout=saved, check=True, timeout=120)
 
     [[services]] = measure(load, ["--source=logs"])
-    assert sorted(row["service"] for row in services) == ["nginx", "redis-server", "shop"], services
+    assert sorted(row["service"] for row in services) == ["nginx", "redis-server", "shop.py"], services
 
 
 def get_with_tls(port):
