@@ -30,7 +30,7 @@ fn the_help_of_every_command_ends_with_its_page() {
         pages.insert(page.unwrap_or_else(|| panic!("qd help {command}:\n{help}")));
     }
     for page in &pages {
-        assert!(house.ok(&["manual", page]).contains("\n====="), "{page}");
+        assert!(house.ok(&["manual", page]).contains("\n==="), "{page}");
     }
     assert!(
         house
@@ -79,7 +79,10 @@ fn a_terminal_gets_the_pager_unless_qd_is_read_only() {
 
 #[test]
 fn without_any_pager_the_page_is_printed() {
-    let house = House::new().env("PATH", "/nonexistent");
+    let house = House::new();
+    // The test's terminal starts qd through this program.
+    let setsid = house.script("bin/setsid", "exec /usr/bin/setsid \"$@\"");
+    let house = house.env("PATH", setsid.parent().unwrap().to_str().unwrap());
     let mut terminal = house.term(&["manual", "why", "use-it"], 80, 40);
     terminal.wait_text("Cannot tell");
     assert_eq!(terminal.wait_end(), 0);

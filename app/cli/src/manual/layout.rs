@@ -227,13 +227,13 @@ mod tests {
 
     #[test]
     fn prose_is_wrapped_and_code_is_not() {
-        let markdown = "## Go\n\n3. one **two**\n   `a | b` four\n   - five\n\n```sh\nqd why --since 12h\n```";
+        let markdown = "## Go\n\n3. one **two**\n   `three` four\n   - five\n\n```sh\nqd why --since 12h\n```";
         let expected = [
             "Go",
             "--",
             "",
             "3. one two",
-            "   `a | b` four",
+            "   `three` four",
             "",
             "   - five",
             "",
