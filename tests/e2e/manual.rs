@@ -81,8 +81,9 @@ fn a_terminal_gets_the_pager_unless_qd_is_read_only() {
 fn without_any_pager_the_page_is_printed() {
     let house = House::new();
     // The test's terminal starts qd through this program.
-    let setsid = house.script("bin/setsid", "exec /usr/bin/setsid \"$@\"");
-    let house = house.env("PATH", setsid.parent().unwrap().to_str().unwrap());
+    std::os::unix::fs::symlink("/usr/bin/setsid", house.path().join("setsid")).unwrap();
+    let directory = house.path().display().to_string();
+    let house = house.env("PATH", &directory);
     let mut terminal = house.term(&["manual", "why", "use-it"], 80, 40);
     terminal.wait_text("Cannot tell");
     assert_eq!(terminal.wait_end(), 0);
