@@ -211,10 +211,13 @@ def check_losses():
         viewer = Home()
         viewer.open(f"{QD} replay --at {moment} {home.dir}/.local/state/quarterdeck/recordings/main.db")
         tabs = until("the replay", lambda: "as at" in viewer.screen() and json.loads(viewer.qd("action", "list-panes", "--json")))
-        shell = next(p["id"] for p in tabs if p["title"] == "counter")
-        shown = re.findall(r"tick (\d+\.\d+)", viewer.qd("action", "dump-screen", "--pane-id", str(shell)))
+        # Each kill of the holder starts a new tape, which is blank until its first line is committed.
+        screens = [viewer.qd("action", "dump-screen", "--pane-id", str(p["id"])) for p in tabs if p["title"] == "counter"]
+        shown = re.findall(r"tick (\d+\.\d+)", "\n".join(screens))
         printed = [t for t in map(float, open(f"{home.dir}/ticks")) if t <= at]
-        behind.append(at - min((t for t in printed if t > max(map(float, shown), default=at - 1)), default=at))
+        # A line counts against the first kill after it: a server that dies before its first commit adds nothing to the tape.
+        last_shown = max(map(float, shown), default=0)
+        behind.append(max((window(tick) for tick in printed if tick > last_shown), default=0))
         viewer.tmux("kill-server")
         shutil.rmtree(viewer.dir, ignore_errors=True)
     print(f"a terminal's tape ends at most {max(behind, default=0):.2f} s before a kill")
@@ -260,7 +263,7 @@ front, pd, services = free_address(), free_address(), free_address()
 for name in ("app.log", "deploy.log"):
     home.write(name, "")
 home.write("editor", f'for file; do :; done; printf {good} >"$file"')
-home.write("counter", 'while [ ! -e still ]; do echo "tick $EPOCHREALTIME"; echo $EPOCHREALTIME >>ticks; sleep .1; done; cat')
+home.write("counter", 'while [ ! -e still ]; do now=$EPOCHREALTIME; echo "tick $now"; echo $now >>ticks; sleep .1; done; cat')
 home.write("shell", "#!/bin/sh\nexec bash counter\n")
 os.chmod(f"{home.dir}/shell", 0o755)
 home.write(".config/quarterdeck/config.kdl", f'default_shell "{home.dir}/shell"\n')
