@@ -199,6 +199,7 @@ impl ServiceStatus {
         let condition = build!(Condition {
             rule: "requests-failing".to_owned(),
             key: info.key.clone(),
+            service_name: Some(info.name.clone()),
             role: Role::Symptom,
             severity: Severity::Error,
             is_down: percent >= 99.0,
@@ -256,5 +257,32 @@ impl Status {
             let has_problem = diagnosed.map(|services| services.iter().filter(is_same).any(Service::is_failing));
             status.is_failing = status.failure.as_ref().map(|_| true).or(has_problem);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_requests_are_reported_under_the_shown_name() {
+        let status = ServiceStatus {
+            info: ServiceInfo {
+                name: "shop".to_owned(),
+                entity: Some(Entity::new(EntityKind::Program, "shop.py")),
+                pid: Some(7),
+                ..ServiceInfo::default()
+            },
+            failure: Some(Metrics {
+                errors: Some(9),
+                error_percent: Some(90.0),
+                top_error: Some("500".to_owned()),
+                ..Metrics::default()
+            }),
+            ..ServiceStatus::default()
+        };
+        let (entity, condition) = status.condition().unwrap();
+        assert_eq!(entity.name, "shop.py");
+        assert_eq!(condition.service_name.as_deref(), Some("shop"));
     }
 }
