@@ -28,6 +28,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
+ROTATION_TICKS = 60
 RIGHT, LEFT = "\x1b[C", "\x1b[D"
 
 
@@ -53,6 +54,10 @@ class ServiceTab(Load):
         write("shop/nginx.conf", NGINX.format(address=self.address, upstream=self.upstream, mark=mark()))
 
     def tick(self) -> None:
+        # A log pane's index grows with its file.
+        if self.tick_count % ROTATION_TICKS == ROTATION_TICKS - 1:
+            for log in "shop/access.log", "shop/till.log":
+                os.truncate(log, 0)
         for _ in range(10):
             trafficlib.get(f"/{mark()}", self.port)
 
