@@ -58,8 +58,16 @@ fn is_block(text: &str) -> bool {
 
 /// Returns whether a text that starts with a digit may be read as a number or a time.
 fn may_be_number(text: &str) -> bool {
-    let has_radix = matches!(text.replace('_', "").to_lowercase().get(..2), Some("0x" | "0o" | "0b"));
-    has_radix || text.matches('.').count() < 2 && text.chars().all(|c| c.is_ascii_digit() || "_.:+-eEtTZ ".contains(c))
+    let plain = text.replace('_', "").to_lowercase();
+    if let Some(("0x" | "0o" | "0b", digits)) = plain.split_at_checked(2) {
+        let mut digits = digits.trim_start_matches(['+', '-']).chars();
+        return digits.all(|c| c.is_ascii_hexdigit());
+    }
+    // A number has a minus sign only in its exponent, and a date has the first after its year. A UID has neither.
+    let has_misplaced_minus = text.matches('-').count() > 1 && text.find('-') != Some(4);
+    !has_misplaced_minus
+        && text.matches('.').count() < 2
+        && text.chars().all(|c| c.is_ascii_digit() || "_.:+-eEtTZ ".contains(c))
 }
 
 fn scalar(text: &str) -> String {
@@ -82,4 +90,28 @@ fn scalar(text: &str) -> String {
         }
     };
     Value::from(text).to_string().chars().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::scalar;
+
+    #[test]
+    fn a_uid_has_no_quotes_whatever_its_digits() {
+        for uid in [
+            "0b5c1f7e-93aa-4c0d-8e21-6f0d2b7a9c44",
+            "0b101010-1010-4010-8010-101010101010",
+            "1234567e-1234-4123-8123-123456789012",
+        ] {
+            assert_eq!(scalar(uid), uid);
+        }
+    }
+
+    #[test]
+    fn numbers_and_times_have_quotes() {
+        let numbers = ["0b101", "0b-1", "0X1F", "0o17", "0_x1f", "1e-3", "1_000", "12:30"];
+        for text in numbers.into_iter().chain(["2026-01-01", "2026-01-01T00:00:00-05:00"]) {
+            assert_eq!(scalar(text), format!("\"{text}\""));
+        }
+    }
 }
