@@ -134,8 +134,9 @@ def check_with_controllers(cluster: Cluster) -> None:
         result = qd(f"rollout {namespace} {verb} deploy/api -y")
         stored = cluster.kubectl("get", "deploy/api", "-ojson", *namespace.split())
         checks.check(f"rollout {verb}", ("restartedAt" in stored) == (verb == "restart"), result)
-    wait_for("the metrics API", lambda: cluster.request("GET", f"/apis/{kubeopslib.METRICS}/nodes")[0] == 200)
     line = f"top pods {namespace} --sort-by=memory --no-headers"
+    # kubectl also needs the metrics API in the discovery document, which the server updates later.
+    wait_for("kubectl top", lambda: "busy" in cluster.kubectl(*line.split(), check=False))
     own, theirs = ([row.split()[:3] for row in text.splitlines()[:2]] for text in (qd(line).stdout, cluster.kubectl(*line.split())))
     checks.equal(line, own, theirs)
     checks.equal("top node", qd("top node spare --no-headers").stdout.split(), ["spare", "1000m", "3072Mi", "25%", "75%"])
