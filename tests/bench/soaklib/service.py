@@ -51,7 +51,9 @@ class ServiceTab(Load):
         self.options = {"service": f":{self.port}"}
 
     def configure(self) -> None:
-        write("shop/nginx.conf", NGINX.format(address=self.address, upstream=self.upstream, mark=mark()))
+        # If the map read the file while it is empty, the upstream would leave the map, and with it the selection.
+        write("shop/.new", NGINX.format(address=self.address, upstream=self.upstream, mark=mark()))
+        os.replace("shop/.new", "shop/nginx.conf")
 
     def tick(self) -> None:
         # A log pane's index grows with its file.
