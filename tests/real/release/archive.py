@@ -31,9 +31,7 @@ shell(f"mkdir tar && tar -C tar --strip-components=1 -xf '{dist}'/*.tar.gz && dp
 for name in ["man/man1/qd.1.gz", "bash-completion/completions/qd", "zsh/vendor-completions/_qd", "fish/vendor_completions.d/qd.fish",
              "doc/quarterdeck/LICENSE-MIT", "doc/quarterdeck/LICENSE-APACHE", "doc/quarterdeck/THIRD-PARTY-LICENSES"]:
     assert Path("tar/share", name).stat().st_size > 500, name
-size = Path("tar/bin/qd").stat().st_size
 is_server = any(dist.glob("quarterdeck-server-*"))
-assert size < (MAX_SERVER_BYTES if is_server else MAX_BYTES), f"qd has {size} bytes"
 assert json.loads(shell("env -u QD_OCI tar/bin/qd oci features"))["linux"]["seccomp"]["enabled"]
 assert "libcontainer v" in Path("tar/share/doc/quarterdeck/THIRD-PARTY-LICENSES").read_text()
 assert "libseccomp2" in shell(f"dpkg-deb --field '{dist}'/*.deb Recommends")
@@ -94,4 +92,9 @@ sinks: {out: {type: console, inputs: [parse], encoding: {codec: json}}}
 for arguments in ["query /tmp/a.log -o json --sql 'select time from log'", "run -c /tmp/p.yaml"]:
     row = shell(f"{CHROOT} root env TZ=America/New_York qd logs {arguments}", input="2026-03-04 10:00:00\n")
     assert json.loads(row)["time"] == "2026-03-04T15:00:00Z", row
-print(f"time zones resolve without zone files\nok: qd has {size} bytes")
+print("time zones resolve without zone files")
+
+# This comes last, so that a binary that is too large has had its other checks.
+size, limit = Path("tar/bin/qd").stat().st_size, MAX_SERVER_BYTES if is_server else MAX_BYTES
+assert size < limit, f"qd has {size} bytes, and the limit is {limit}"
+print(f"ok: qd has {size} bytes")
