@@ -1,4 +1,5 @@
-//! The line that names a newcomer's next key. It follows from the state of the shop and the focused pane.
+//! The line that names a newcomer's next key. It follows from the state of the shop, the focused pane, and whether the
+//! user has seen the log.
 
 use std::{
     sync::mpsc::{Receiver, RecvTimeoutError},
@@ -58,6 +59,14 @@ impl ListedPane {
     }
 }
 
+/// Returns whether the focus is in the log pane of the tab that has the map.
+fn is_in_shop_log(panes: &[ListedPane]) -> bool {
+    let has_map = |tab: i64| panes.iter().any(|pane| pane.tab == tab && pane.kind == "service");
+    panes
+        .iter()
+        .any(|pane| pane.is_focused && pane.kind == "logs" && has_map(pane.tab))
+}
+
 pub(super) struct Guide {
     scenario: Scenario,
     /// The keys that open the menu.
@@ -92,11 +101,14 @@ impl Guide {
             }
         };
         let mut shown = String::new();
+        let mut has_seen_log = false;
         while stop.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let listed = request(&["list-panes", "--json"]).unwrap_or_default();
             let rows: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
             let panes = Vec::from_iter(rows.iter().map(ListedPane::from_json));
-            let text = self.text(progress.phase(), &panes);
+            let phase = progress.phase();
+            has_seen_log |= phase == Phase::Failing && is_in_shop_log(&panes);
+            let text = self.text(phase, &panes, has_seen_log);
             if text != shown && request(&[GUIDE_REQUEST, &text]).is_some() {
                 shown = text;
             }
@@ -104,11 +116,11 @@ impl Guide {
     }
 
     /// Returns the line, in which backticks enclose keys. With the default leader it fits into 80 columns.
-    fn text(&self, phase: Phase, panes: &[ListedPane]) -> String {
+    fn text(&self, phase: Phase, panes: &[ListedPane], has_seen_log: bool) -> String {
         let leader = &self.leader;
         match phase {
             Phase::Healthy => "Visitors are shopping. In a few seconds, something will break.".to_owned(),
-            Phase::Failing if self.has_map => self.next_step(panes),
+            Phase::Failing if self.has_map => self.next_step(panes, has_seen_log),
             Phase::Failing => match self.scenario {
                 Scenario::Store => "Checkouts fail. Find the cause in the shell, where `cat README` helps.".to_owned(),
                 Scenario::Config => {
@@ -121,7 +133,7 @@ impl Guide {
         }
     }
 
-    fn next_step(&self, panes: &[ListedPane]) -> String {
+    fn next_step(&self, panes: &[ListedPane], has_seen_log: bool) -> String {
         let leader = &self.leader;
         let map = panes.iter().find(|pane| pane.kind == "service");
         let focused = panes.iter().find(|pane| pane.is_focused);
@@ -139,7 +151,8 @@ impl Guide {
         }
         let (observation, next_kind, next_name) = match (self.scenario, focused.kind.as_str()) {
             (Scenario::Store, "service") => ("Checkouts fail.", "traffic", "the shop's requests"),
-            (Scenario::Store, "traffic") => ("Only POST /checkout fails.", "logs", "the shop's log"),
+            // Without a guest, the log spans the tab, and the way from it to the store leads through the traffic again.
+            (Scenario::Store, "traffic") if !has_seen_log => ("Only POST /checkout fails.", "logs", "the shop's log"),
             (Scenario::Store, "logs") => ("The shop cannot save its carts.", "kv", "their store"),
             (Scenario::Store, "kv") => {
                 return "Two of three nodes are down. `;` and then `r` restarts the store.".to_owned();
@@ -191,11 +204,14 @@ mod tests {
             ("kv", 2, 81, 9, 78),
             ("logs", 2, 1, 22, 158),
         ];
+        let mut has_seen_log = false;
         for (focus, keys) in [
             ("terminal", "`Ctrl-Space 2`"),
             ("service", "`Ctrl-Space \u{2193}`"),
             ("traffic", "`Ctrl-Space \u{2193}`"),
             ("logs", "`Ctrl-Space \u{2191}`"),
+            // Of the two panes above the log, the focus returns to the one that had it last.
+            ("traffic", "`Ctrl-Space \u{2192}`"),
             ("kv", "`r`"),
         ] {
             let panes = layout.map(|(kind, tab, x, y, columns)| {
@@ -203,7 +219,8 @@ mod tests {
                     "kind": kind, "tab_position": tab, "focused": kind == focus, "x": x, "y": y, "columns": columns,
                 }))
             });
-            let text = guide.text(Phase::Failing, &panes);
+            has_seen_log |= is_in_shop_log(&panes);
+            let text = guide.text(Phase::Failing, &panes, has_seen_log);
             assert!(text.contains(keys) && text.chars().count() < 80, "{text}");
         }
     }
