@@ -149,8 +149,15 @@ impl Guide {
         } else if focused.tab != map.tab {
             return format!("Checkouts fail. `{leader} {}` goes to the shop's tab.", map.tab);
         }
+        let find = |kind: &str| panes.iter().find(|pane| pane.tab == map.tab && pane.kind == kind);
+        // On a small screen the panes form one stack, and the arrow towards the log reaches the store first.
+        let is_below = |upper: &ListedPane, lower: &ListedPane| upper.arrow_to(lower) == '\u{2193}';
+        let is_store_on_the_way = find("kv")
+            .zip(find("logs"))
+            .is_some_and(|(store, log)| is_below(focused, store) && is_below(store, log));
         let (observation, next_kind, next_name) = match (self.scenario, focused.kind.as_str()) {
             (Scenario::Store, "service") => ("Checkouts fail.", "traffic", "the shop's requests"),
+            (Scenario::Store, "traffic") if is_store_on_the_way => ("Only POST /checkout fails.", "kv", "the store"),
             // Without a guest, the log spans the tab, and the way from it to the store leads through the traffic again.
             (Scenario::Store, "traffic") if !has_seen_log => ("Only POST /checkout fails.", "logs", "the shop's log"),
             (Scenario::Store, "logs") => ("The shop cannot save its carts.", "kv", "their store"),
@@ -163,7 +170,7 @@ impl Guide {
             }
             (Scenario::Config, _) => ("The shop is down.", "logs", "its log"),
         };
-        match panes.iter().find(|pane| pane.tab == map.tab && pane.kind == next_kind) {
+        match find(next_kind) {
             Some(next) => format!(
                 "{observation} `{leader} {}` leads to {next_name}.",
                 focused.arrow_to(next)
@@ -190,13 +197,36 @@ mod tests {
         );
     }
 
-    #[test]
-    fn the_arrows_lead_from_the_map_through_the_log_to_the_store() {
-        let guide = Guide {
+    fn store_guide() -> Guide {
+        Guide {
             scenario: Scenario::Store,
             leader: "Ctrl-Space".to_owned(),
             has_map: true,
-        };
+        }
+    }
+
+    #[test]
+    fn in_a_stack_the_guide_names_the_pane_that_the_arrow_reaches() {
+        let layout = [
+            ("service", 1, 2, 78),
+            ("traffic", 1, 11, 78),
+            ("kv", 0, 17, 0),
+            ("logs", 0, 18, 0),
+        ];
+        let panes = layout.map(|(kind, x, y, columns)| {
+            ListedPane::from_json(&json!({
+                "kind": kind, "focused": kind == "traffic", "x": x, "y": y, "columns": columns,
+            }))
+        });
+        assert_eq!(
+            store_guide().text(Phase::Failing, &panes, false),
+            "Only POST /checkout fails. `Ctrl-Space \u{2193}` leads to the store."
+        );
+    }
+
+    #[test]
+    fn the_arrows_lead_from_the_map_through_the_log_to_the_store() {
+        let guide = store_guide();
         let layout = [
             ("terminal", 1, 1, 2, 158),
             ("service", 2, 1, 2, 158),
