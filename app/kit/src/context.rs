@@ -269,6 +269,15 @@ impl<V: View> Context<V> {
         self.status.show(text, Role::TextError);
     }
 
+    /// Shows a report from work in the background until the next key. It replaces the previous report, but not the
+    /// message or error that answered the last key.
+    pub fn announce(&mut self, report: Result<String, String>) {
+        match report {
+            Ok(text) => self.status.announce(text, Role::TextOk),
+            Err(text) => self.status.announce(text, Role::TextError),
+        }
+    }
+
     /// Shows a warning if a filter has `sort:` or `limit:`. It is for lists that cannot apply them.
     pub fn warn_of_filter_order(&mut self, filter: &str) {
         if let Some(notice) = FilterPrompt::order_notice(filter) {

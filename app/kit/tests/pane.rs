@@ -438,6 +438,26 @@ fn the_menu_and_the_palette_never_act_on_a_row_that_replaced_the_selected_one() 
 }
 
 #[test]
+fn a_report_from_the_background_leaves_the_answer_to_a_key() {
+    let mut pane = pane();
+    let last_rows = |screen: &str| Vec::from_iter(screen.lines().rev().take(2).map(|row| row.trim().to_owned()));
+    assert!(press(&mut pane, "D").contains("it is root's"));
+    pane.cx.announce(Err("still failing".to_owned()));
+    let rows = last_rows(&draw(&mut pane));
+    assert!(
+        rows[0] == "still failing" && rows[1].contains("it is root's"),
+        "{rows:?}"
+    );
+
+    // A slow answer leaves the report too, and only a later report replaces it.
+    pane.cx.announce(Ok("recovered".to_owned()));
+    pane.cx.info("deleted");
+    assert_eq!(last_rows(&draw(&mut pane)), ["recovered", "deleted"]);
+    let screen = press(&mut pane, "j");
+    assert!(!screen.contains("recovered") && !screen.contains("deleted"), "{screen}");
+}
+
+#[test]
 fn a_long_question_is_shown_to_its_end() {
     let mut pane = pane();
     pane.cx

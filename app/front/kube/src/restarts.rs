@@ -33,10 +33,10 @@ impl RecoveryMessage {
     pub(crate) fn show<V: View>(&self, cx: &mut Context<V>) {
         // It stays until the next key, by when it may be out of date.
         let text = format!("{} {}", format::clock(self.time), escape_line(&self.text));
-        match self.outcome {
-            RecoveryOutcome::Recovered => cx.info(text),
-            _ => cx.error(text),
-        }
+        cx.announce(match self.outcome {
+            RecoveryOutcome::Recovered => Ok(text),
+            _ => Err(text),
+        });
     }
 }
 

@@ -242,7 +242,8 @@ impl MapView {
                 restart.plan = Some(plan);
                 self.restart = Some(restart);
             }
-            Ok(Reply::Changed(message)) => cx.info(format!("{message}; watching its pods")),
+            // It is announced, so that the watch's report replaces it.
+            Ok(Reply::Changed(message)) => cx.announce(Ok(format!("{message}; watching its pods"))),
             // A late plan must not put a question in front of a user who is doing something else.
             Ok(_) => cx.info(format!(
                 "ignored the response for {}: the selection or prompt has changed",
