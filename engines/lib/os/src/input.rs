@@ -20,27 +20,22 @@ pub fn read_text(path: impl AsRef<Path>, max_bytes: usize) -> io::Result<String>
         let message = format!("the file is too large: at most {max_bytes} bytes are allowed");
         return Err(io::Error::new(ErrorKind::FileTooLarge, message));
     }
-    match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest).map(str::to_owned).map_err(|error| {
-            let offset = bytes.len() - rest.len() + error.valid_up_to();
-            let line = bytes[..offset].split(|byte| *byte == b'\n').count();
-            io::Error::new(
-                ErrorKind::InvalidData,
-                format!("the file is not UTF-8: byte {offset}, in line {line}"),
-            )
-        }),
-    }
+    decode_text(&bytes)
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
-    let (pairs, rest) = bytes.as_chunks();
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .collect::<Result<String, _>>()
-        .ok()
-        .filter(|_| rest.is_empty())
-        .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is not UTF-8 or valid UTF-16"))
+/// Decodes UTF-8, or the encoding that a byte order mark names. The mark is not part of the result.
+///
+/// # Errors
+/// Invalid text, with its line.
+pub fn decode_text(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if !has_errors {
+        return Ok(text.into_owned());
+    }
+    let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+    let line = valid.split('\n').count();
+    let message = format!("the file is not {}: invalid bytes in line {line}", encoding.name());
+    Err(io::Error::new(ErrorKind::InvalidData, message))
 }
 
 /// Calls `read` with the unfilled rest of `buffer` and its offset, until the buffer is full or `read` returns 0.
@@ -102,7 +97,11 @@ mod tests {
         }
         assert_eq!(
             read(b"a\n\xe9").unwrap_err(),
-            "the file is not UTF-8: byte 2, in line 2"
+            "the file is not UTF-8: invalid bytes in line 2"
+        );
+        assert_eq!(
+            read(b"\xff\xfea\0b").unwrap_err(),
+            "the file is not UTF-16LE: invalid bytes in line 1"
         );
         assert_eq!(read_text("/dev/zero", 6).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }

@@ -41,7 +41,7 @@ impl MergedConfig {
         for file in files {
             let failure = |cause: String| Error::Config(format!("cannot read kubeconfig {}: {cause}", file.display()));
             let bytes = std::fs::read(file).map_err(|error| failure(error.to_string()))?;
-            for document in parse(&decode_text(&bytes)).map_err(failure)? {
+            for document in parse(&encoding_rs::UTF_8.decode(&bytes).0).map_err(failure)? {
                 merged.add(&document, file);
             }
         }
@@ -194,19 +194,6 @@ fn normalize(section: &Value, dir: &Path) -> Map<String, Value> {
         fields.insert(key.clone(), value);
     }
     fields
-}
-
-/// Decodes UTF-8, or the UTF-16 that PowerShell writes.
-fn decode_text(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = Vec::from_iter(rest.as_chunks::<2>().0.iter().copied().map(unit));
-        String::from_utf16_lossy(&units)
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    }
 }
 
 /// Parses all documents up to the first invalid one. That is an error only if it comes first, as kubectl reads no other.

@@ -287,7 +287,10 @@ fn paths_that_are_not_there() {
     assert_eq!(both.errors.len(), 2, "{both}");
     fs::write(dir.path().join("bin.yaml"), [0x61, 0xff]).unwrap();
     let failed = load(&[file(&dir, "bin.yaml")], &LoadOptions::default()).unwrap_err();
-    assert!(failed.to_string().contains("not UTF-8: byte 1"), "{failed}");
+    assert!(
+        failed.to_string().contains("not UTF-8: invalid bytes in line 1"),
+        "{failed}"
+    );
     // The format may be explicit. Without an extension it defaults to TOML.
     fs::write(dir.path().join("conf"), "[sources.in]\ntype='stdin'").unwrap();
     assert_eq!(
