@@ -102,7 +102,7 @@ impl Pass<'_> {
     fn text(&mut self, bytes: &[u8], kind: Option<Kind>) -> Vec<u8> {
         let redact = |bytes: &[u8]| qd_redact::replace(bytes, &self.rules.find(bytes));
         let field = |pair: &[u8]| match pair.iter().position(|b| *b == b'=') {
-            Some(at) if at + 1 < pair.len() && self.rules.is_key(&form::unescape(&pair[..at])) => {
+            Some(at) if at + 1 < pair.len() && self.rules.is_key(&form::unescape(&pair[..at], encoding_rs::UTF_8)) => {
                 [&pair[..=at], REDACTION_MARKER.as_bytes()].concat()
             }
             _ => pair.to_vec(),

@@ -166,7 +166,9 @@ pub(crate) fn part(
         let cut = |full| (kind, full);
         let done = match kind {
             Kind::Json => as_json(body, out).map_err(cut)?,
-            Kind::Form => form::show(body.bytes, out).map(|()| true).map_err(cut)?,
+            Kind::Form => form::show(body.bytes, text::charset(body.content_type), out)
+                .map(|()| true)
+                .map_err(cut)?,
             Kind::Multipart => {
                 depth < MAX_PARTS_DEPTH && multipart::show(body.bytes, body.content_type, depth, out).map_err(cut)?
             }

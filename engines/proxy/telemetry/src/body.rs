@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_proxy_content::{Body, Limits, Rules, StreamFraming, StreamLog, View, show, show_websocket};
+use qd_proxy_content::{Body, Limits, Rules, StreamFraming, StreamLog, View, searched_text, show, show_websocket};
 
 use crate::{Flow, Message, flow::FlowProtocol};
 
@@ -86,19 +86,21 @@ impl Flow {
 
     /// Renders a body, or the newest messages of a stream.
     pub fn show_body(&self, side: BodySide, rules: &Rules, limits: Limits) -> View {
-        let message = self.message(side);
-        let header = |name| String::from_utf8_lossy(message.header(name).unwrap_or_default());
-        let body = Body {
-            bytes: &message.body,
-            content_type: &header("content-type"),
-            content_encoding: &header("content-encoding"),
-            grpc_encoding: &header("grpc-encoding"),
-        };
+        let body = self.message(side).content();
         if let Some(log) = self.shown_stream(side) {
             return log.show(body.grpc_encoding, rules, limits);
         }
         let frames = (self.spoken == FlowProtocol::WebSocket).then(|| show_websocket(body.bytes, rules, limits));
         frames.flatten().unwrap_or_else(|| show(&body, None, rules, limits))
+    }
+
+    /// Returns the text that filters search: the decoded start of a body, and the newest messages of a stream.
+    pub(crate) fn searched_body(&self, side: BodySide) -> String {
+        let mut text = searched_text(&self.message(side).content());
+        if let Some(newest) = self.shown_stream(side) {
+            text += &String::from_utf8_lossy(&newest.to_bytes());
+        }
+        text
     }
 
     /// Returns why the captured body is not the whole body, if it is not.
@@ -119,6 +121,20 @@ impl Flow {
 }
 
 impl Message {
+    /// Returns the captured body with the headers that decide how it is decoded.
+    fn content(&self) -> Body<'_> {
+        let header = |name| {
+            let value = self.header(name).unwrap_or_default();
+            value.utf8_chunks().next().map_or("", |chunk| chunk.valid())
+        };
+        Body {
+            bytes: &self.body,
+            content_type: header("content-type"),
+            content_encoding: header("content-encoding"),
+            grpc_encoding: header("grpc-encoding"),
+        }
+    }
+
     pub(crate) fn truncation(&self) -> Option<String> {
         let (kept, size) = (self.body.len(), self.size);
         (size > kept as u64).then(|| format!("truncated: {kept} of {size} bytes were captured"))

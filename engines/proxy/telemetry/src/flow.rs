@@ -12,8 +12,6 @@ use qd_core::filter::FieldType;
 use qd_core::{Bytes, Fields, Record, Schema, Severity, SourceId, Timestamp, ValueRef};
 use qd_proxy_policy::{Class, GrpcCode};
 
-const MAX_SEARCHED_BYTES: usize = 64 * 1024;
-
 /// The fields that flows and access records have, for checking and completing filters.
 pub fn schema() -> Schema {
     Schema::records()
@@ -239,14 +237,7 @@ impl Flow {
     }
 
     fn body<'a>(&self, side: BodySide, text: &'a OnceLock<String>) -> &'a str {
-        text.get_or_init(|| {
-            let start = &self.message(side).body;
-            let mut text = String::from_utf8_lossy(&start[..start.len().min(MAX_SEARCHED_BYTES)]).into_owned();
-            if let Some(newest) = self.shown_stream(side).map(|log| log.to_bytes()) {
-                text += &String::from_utf8_lossy(&newest[newest.len().saturating_sub(MAX_SEARCHED_BYTES)..]);
-            }
-            text
-        })
+        text.get_or_init(|| self.searched_body(side))
     }
 
     /// The line of the access log. Its fields are those of [`schema`]; headers named in `headers` come as `header.NAME`.
@@ -460,6 +451,35 @@ pub(crate) mod tests {
         ] {
             assert!(!hits(no), "{no}");
         }
+    }
+
+    #[test]
+    fn filters_search_the_decoded_body() {
+        let mut flow = flow();
+        // `hello hello hello`
+        flow.response.body = vec![
+            27, 16, 0, 248, 141, 148, 110, 222, 68, 85, 134, 150, 108, 32, 111, 1, 79, 28, 96, 28,
+        ];
+        flow.response
+            .headers
+            .push(("Content-Encoding".to_owned(), b"br".to_vec()));
+        flow.request.body = b"item=gr%C3%BCner+Tee".to_vec();
+        flow.request.headers[0].1 = b"application/x-www-form-urlencoded".to_vec();
+        let is_match = |filter| {
+            crate::filter(filter, &TimeContext::utc(Timestamp(0)))
+                .unwrap()
+                .matches(&flow)
+        };
+        for filter in [
+            "body:hello",
+            "hello",
+            "~bs hel+o",
+            "request.body:\"grüner Tee\"",
+            "~bq gr%C3",
+        ] {
+            assert!(is_match(filter), "{filter}");
+        }
+        assert!(!is_match("body:sorry"));
     }
 
     #[test]
