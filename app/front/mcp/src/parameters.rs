@@ -79,9 +79,7 @@ impl Parameter {
             Kind::Filter if value.as_str().is_some_and(has_limit) => {
                 Some("a filter without `limit:`; use the argument `limit`".to_owned())
             }
-            Kind::Count if !value.as_u64().is_some_and(|count| (1..=MAX_COUNT).contains(&count)) => {
-                Some(format!("an integer from 1 to {MAX_COUNT}"))
-            }
+            Kind::Count if parse_count(value).is_none() => Some(format!("an integer from 1 to {MAX_COUNT}")),
             Kind::Flag if !value.is_boolean() => Some("true or false".to_owned()),
             Kind::Host if !is_host(value) => Some(format!("one of {}", hosts())),
             Kind::Hosts if !value.as_array().is_some_and(|all| all.iter().all(is_host)) => {
@@ -90,6 +88,12 @@ impl Parameter {
             _ => None,
         }
     }
+}
+
+/// Returns a count from 1 to [`MAX_COUNT`]. In JSON Schema, any number without a fraction is an integer, also `3.0`.
+fn parse_count(value: &Value) -> Option<usize> {
+    let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
+    (1.0..=MAX_COUNT as f64).contains(&number).then_some(number as usize)
 }
 
 /// Joins names for an error, and counts those beyond the first twenty.
@@ -157,7 +161,7 @@ impl Arguments {
     }
 
     pub(crate) fn count(&self, name: &str) -> Option<usize> {
-        self.0.get(name)?.as_u64()?.try_into().ok()
+        parse_count(self.0.get(name)?)
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
@@ -215,6 +219,16 @@ mod tests {
         ] {
             let text = error(values, &[]).unwrap();
             assert!(text.starts_with(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_number_without_a_fraction_is_an_integer() {
+        let values = rmcp::model::object(json!({"log": "a", "limit": 3.0}));
+        let arguments = Arguments::new(values, &PARAMETERS, &Settings::default()).unwrap();
+        assert_eq!(arguments.count("limit"), Some(3));
+        for invalid in [json!(3.5), json!(-3.0), json!(1e30), json!("3")] {
+            assert!(error(json!({"log": "a", "limit": invalid}), &[]).is_some(), "{invalid}");
         }
     }
 
