@@ -131,6 +131,21 @@ def check_keys():
     assert server.cli("dbsize") == "895" and "cmdstat_keys" not in server.cli("info", "all")
 
 
+def check_binary_keys():
+    server = Server()
+    server.cli("eval", r"return redis.call('mset', '\172\237\0\r\\n*', 'java', 'App\\notes', 'php', 'a\nb', '1', 'a\\nb', '2')", 0)
+    listed = r"\xac\xed\x00\x0d\\n*"
+    assert listed in redis(server, "scan").stdout.split()
+    assert [redis(server, "get", key).stdout for key in (listed, r"App\notes")] == ["java\n", "php\n"]
+    for selection in [r"\xac\xed*"], ["--prefix", r"\xac\xed"], ["--prefix", r"App\n"]:
+        assert read(server, "scan", *selection, "--count-only") == {"count": 1}, selection
+    assert "two keys are listed" in redis(server, "delete", r"a\nb", "-y", status=2).stderr
+    redis(server, "put", r"App\tags", "new", "-y")
+    assert server.cli("get", r"App\tags") == "new"
+    redis(server, "delete", listed, "-y")
+    assert server.cli("dbsize") == "4" and read(server, "scan", r"\xac*", "--count-only") == {"count": 0}
+
+
 def check_common_commands():
     server = Server(port=6379)
     for command in "status", "health", "members", "check":

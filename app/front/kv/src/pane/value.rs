@@ -24,34 +24,57 @@ pub(super) const FORMATS: [Kind; 6] = [
     Kind::Hex,
 ];
 
-/// Returns a key for display, with control characters and invalid UTF-8 escaped.
+/// Returns a key for display. One with control characters or invalid UTF-8 is escaped, and [`parse_key`] restores it.
 pub(crate) fn key_text(key: &[u8]) -> String {
-    match std::str::from_utf8(key) {
-        Ok(text) => escape(text),
-        Err(_) => key.escape_ascii().to_string(),
+    let Ok(text) = std::str::from_utf8(key) else {
+        return escape_bytes(key);
+    };
+    if escape(text) == text {
+        return text.to_owned();
+    }
+    let characters = text.split_inclusive(|_| true);
+    let escaped = characters.map(|character| {
+        if character == "\\" || escape(character) != character {
+            escape_bytes(character.as_bytes())
+        } else {
+            character.to_owned()
+        }
+    });
+    escaped.collect()
+}
+
+/// Escapes all but printable ASCII, with only the escapes that [`parse_escape`] knows.
+fn escape_bytes(bytes: &[u8]) -> String {
+    let escaped = bytes.iter().map(|byte| match byte {
+        b'\r' => r"\x0d".to_owned(),
+        b'\'' | b'"' => char::from(*byte).to_string(),
+        _ => byte.escape_ascii().to_string(),
+    });
+    escaped.collect()
+}
+
+/// Returns the byte that the start of `text` stands for, and the length of its escape.
+pub(crate) fn parse_escape(text: &[u8]) -> Option<(u8, usize)> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    match text.strip_prefix(b"\\")? {
+        [b'x', high, low, ..] => Some(((digit(high)? << 4 | digit(low)?) as u8, 4)),
+        [b'n', ..] => Some((b'\n', 2)),
+        [b't', ..] => Some((b'\t', 2)),
+        [b'\\', ..] => Some((b'\\', 2)),
+        _ => None,
     }
 }
 
 /// Parses a typed key, which may contain the escapes `\xNN`, `\n`, `\t` and `\\`.
 pub(crate) fn parse_key(text: &str) -> Vec<u8> {
-    let bytes = text.as_bytes();
-    let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    while let Some(byte) = bytes.get(at) {
-        let rest = bytes.get(at + 1..).unwrap_or_default();
-        let hex = rest
-            .strip_prefix(b"x")
-            .and_then(|r| std::str::from_utf8(r.get(..2)?).ok());
-        let (byte, length) = match (byte, rest.first(), hex.and_then(|h| u8::from_str_radix(h, 16).ok())) {
-            (b'\\', _, Some(byte)) => (byte, 4),
-            (b'\\', Some(b'\\'), _) => (b'\\', 2),
-            (b'\\', Some(b'n'), _) => (b'\n', 2),
-            (b'\\', Some(b't'), _) => (b'\t', 2),
-            (byte, ..) => (*byte, 1),
-        };
-        out.push(byte);
-        at += length;
+    let mut rest = text.as_bytes();
+    let mut key = Vec::with_capacity(rest.len());
+    while let Some(first) = rest.first() {
+        let (byte, length) = parse_escape(rest).unwrap_or((*first, 1));
+        key.push(byte);
+        rest = &rest[length..];
     }
-    out
+    key
 }
 
 /// Formats a revision, or the time of day of a transaction timestamp, whose low 18 bits are a counter.
@@ -226,12 +249,10 @@ mod tests {
 
     #[test]
     fn displayed_keys_parse_back() {
-        for key in [&b"app/x"[..], b"\\", b"\x00\xff", b"a\nb"] {
-            let shown = match std::str::from_utf8(key) {
-                Ok(t) if t.contains('\\') => t.replace('\\', "\\\\"),
-                _ => key_text(key),
-            };
-            assert_eq!(parse_key(&shown), key, "{shown}");
+        let hidden = "é\u{85}\u{202e}\\n\r".as_bytes();
+        for key in [&b"app/x"[..], b"\\", b"\x00\xff", b"a\nb", b"\xac\xed'\"\\t\r", hidden] {
+            assert_eq!(parse_key(&key_text(key)), key, "{}", key_text(key));
         }
+        assert_eq!(key_text(br"App\Models\User"), r"App\Models\User");
     }
 }

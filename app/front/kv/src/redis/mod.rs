@@ -3,6 +3,7 @@
 pub(crate) mod cli;
 mod describe;
 pub(crate) mod pane;
+mod patterns;
 mod tables;
 
 use std::{path::Path, process::ExitCode};

@@ -209,7 +209,7 @@ pub(crate) enum ConfigCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KeyArgs {
-    /// Key name
+    /// Key name; a binary key as `scan` lists it, with \xNN
     pub(crate) key: String,
     /// Read and print keys and values in hexadecimal
     #[arg(long)]

@@ -18,7 +18,9 @@ use qd_core::{
     filter::{FieldType, TextSearch},
 };
 use qd_kv_model::{hex, unhex};
-use qd_kv_redis::{Content, Coverage, Entry, KeyChange, MAX_VALUE_BYTES, Scan, ScanDetail, Usage, prefix_pattern};
+use qd_kv_redis::{
+    Content, Coverage, Entry, Error, KeyChange, MAX_VALUE_BYTES, Scan, ScanDetail, Usage, prefix_pattern,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -28,7 +30,12 @@ use super::{
 };
 use crate::{
     limit::{DEFAULT_KEYS, RowLimit, incomplete},
-    redis::{describe, tables},
+    pane::value::{key_text, parse_key},
+    redis::{
+        describe,
+        patterns::{parse_glob, parse_prefix},
+        tables,
+    },
     secrets,
 };
 
@@ -131,13 +138,41 @@ impl Invocation<'_> {
         self.connect().map(|()| self.client.config().db)
     }
 
+    /// Returns the key that the user names: the text itself, or the binary key that is listed as that text.
+    fn find_key(&self, db: u32, args: &KeyArgs) -> Result<Vec<u8>, Failure> {
+        let literal = args.decode(&args.key)?;
+        let binary = parse_key(&args.key);
+        if args.hex || binary == literal || key_text(&binary).as_bytes() == binary {
+            return Ok(literal);
+        }
+        let exists = |key: &[u8]| match self.client.value(db, key, 0, 0) {
+            Ok(entry) => Ok(entry.is_some()),
+            // An ACL may admit only one of the two. The command itself reports any error about the chosen key.
+            Err(Error::Server { .. }) => Ok(false),
+            Err(error) => Err(self.failure(error)),
+        };
+        if !exists(&binary)? {
+            Ok(literal)
+        } else if !exists(&literal)? {
+            Ok(binary)
+        } else {
+            Err(Failure::usage(format!(
+                "two keys are listed as `{}`: use --hex with {} for the binary one, or with {}",
+                key_text(&literal),
+                hex(&binary),
+                hex(&literal)
+            )))
+        }
+    }
+
     pub(super) fn change_key(&self, args: &KeyArgs, change: &KeyChange) -> Result<(), Failure> {
-        self.apply(self.client.plan_key(self.database()?, &args.decode(&args.key)?, change))
+        let db = self.database()?;
+        self.apply(self.client.plan_key(db, &self.find_key(db, args)?, change))
     }
 
     fn entry(&self, args: &KeyArgs, max_items: u64, max_bytes: u64) -> Result<Entry, Failure> {
         let db = self.database()?;
-        let entry = self.client.value(db, &args.decode(&args.key)?, max_items, max_bytes);
+        let entry = self.client.value(db, &self.find_key(db, args)?, max_items, max_bytes);
         entry
             .map_err(|it| self.failure(it))?
             .ok_or_else(|| Failure::failed(format!("key {:?} not found in db {db}", args.key)))
@@ -201,8 +236,9 @@ impl Invocation<'_> {
             hex: args.hex,
         };
         let pattern = match args.glob.as_ref().or(args.pattern.as_ref()) {
-            Some(glob) => glob.clone().into_bytes(),
-            None => prefix_pattern(&prefix.decode(&prefix.key)?),
+            Some(glob) => parse_glob(glob),
+            None if args.hex => prefix_pattern(&prefix.decode(&prefix.key)?),
+            None => prefix_pattern(&parse_prefix(&prefix.key)),
         };
         let filter = args.only.compile(&filter_schema())?;
         rows::refuse_time_bounds(&filter)?;
@@ -216,6 +252,7 @@ impl Invocation<'_> {
         let filter_limit = filter.limit().map(|_| rows::row_limit(&filter));
         let row_limit = RowLimit::new(flag_limit.into_iter().chain(filter_limit).min(), DEFAULT_KEYS);
         let (mut scan, limit) = (self.start_scan(&pattern, detail)?, row_limit.rows);
+        let is_terminal = std::io::stdout().is_terminal();
         scan.kind.clone_from(&args.kind);
         let (mut seen, mut table) = (HashSet::new(), Vec::new());
         while seen.len() <= limit
@@ -231,6 +268,8 @@ impl Invocation<'_> {
                 {
                 } else if self.args.json {
                     print_json(&row);
+                } else if args.keys_only && is_terminal {
+                    print_data(&(key_text(&info.key) + "\n"));
                 } else if args.keys_only {
                     print_data(&[&info.key[..], b"\n"].concat());
                 } else {
@@ -260,8 +299,9 @@ impl Invocation<'_> {
         if !args.delimiter.is_ascii() {
             return Err(Failure::usage("invalid --delimiter: expected one ASCII character"));
         }
-        let mut scan = self.start_scan(&prefix_pattern(args.prefix.as_bytes()), detail)?;
-        let mut usage = Usage::new(args.prefix.as_bytes(), args.delimiter as u8);
+        let prefix = parse_prefix(&args.prefix);
+        let mut scan = self.start_scan(&prefix_pattern(&prefix), detail)?;
+        let mut usage = Usage::new(&prefix, args.delimiter as u8);
         let (stop, mut reported) = (qd_command::stop_flag()?, Instant::now());
         while !stop.load(Ordering::Relaxed)
             && args.sample.is_none_or(|sample| scan.coverage.scanned < sample)

@@ -159,9 +159,10 @@ impl Invocation<'_> {
             C::Delete(key) => self.change_key(key, &KeyChange::Delete),
             C::Expire { key, ttl } => self.change_key(key, &KeyChange::Expire(*ttl)),
             C::Persist(key) => self.change_key(key, &KeyChange::Persist),
-            C::DeleteMatching { pattern } => {
-                self.apply(self.client.plan_deletion(self.database()?, pattern.as_bytes()))
-            }
+            C::DeleteMatching { pattern } => self.apply(
+                self.client
+                    .plan_deletion(self.database()?, &super::patterns::parse_glob(pattern)),
+            ),
             C::Config(ConfigCommand::Set { name, value }) => {
                 self.change(&NodeChange::SetConfig(name.clone(), value.clone()))
             }

@@ -335,11 +335,11 @@ impl RedisView {
         match input {
             Input::Pattern => {
                 let pattern = match text {
-                    "" => "*".into(),
+                    "" => "*".to_owned(),
                     _ if text.contains(['*', '?', '[']) => text.into(),
                     _ => format!("*{text}*"),
                 };
-                self.run_action(Action::ListKeys(pattern.into()), cx)?;
+                self.run_action(Action::ListKeys(crate::redis::patterns::parse_glob(&pattern)), cx)?;
             }
             Input::Database => {
                 self.db = text
