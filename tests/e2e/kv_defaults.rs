@@ -158,6 +158,22 @@ fn an_import_that_would_replace_a_value_writes_nothing() {
 }
 
 #[test]
+fn an_import_takes_blank_lines_and_arrays() {
+    let house = House::new();
+    let (_server, address) = serve(&house, "--nodes 1 --data d");
+    let kv = Kv(&house, format!("--pd {address}"));
+    kv.retry("put a 1");
+    let lines = "\r\n{\"key\":\"b\",\"value\":\"2\"}\r\n\r\n";
+    assert!(import(&kv, "import", lines).status.success());
+    let array = "[\n  {\"key\": \"c\", \"value\": \"3\"},\n  {\"key\": \"d\", \"value\": \"4\"}\n]\n";
+    let cut = import(&kv, "import", array.trim_end_matches(['\n', ']']));
+    assert_eq!(cut.status.code(), Some(1));
+    assert_eq!(kv.ok("scan"), "a\t1\nb\t2");
+    assert!(import(&kv, "import", array).status.success());
+    assert_eq!(kv.ok("scan"), "a\t1\nb\t2\nc\t3\nd\t4");
+}
+
+#[test]
 fn an_import_applies_a_ttl_or_refuses_it() {
     let house = House::new();
     let (_server, address) = serve(&house, "--nodes 1 --data d");

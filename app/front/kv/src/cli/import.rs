@@ -2,8 +2,9 @@
 
 use std::{
     collections::{BTreeMap, btree_map},
+    fmt::Display,
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Seek, Write},
+    io::{self, BufWriter, Read, Seek, Write},
 };
 
 use qd_command::{Failure, ResultExt};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use super::{
     admin::print_result,
     args::ImportArgs,
+    json_input::JsonObjects,
     overwrites::OverwriteCheck,
     store::{Store, etcd_failure},
 };
@@ -25,7 +27,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const MIN_LEASE_TTL: u64 = 10;
 const SPOOL_ERROR: &str = "cannot store the input in $TMPDIR";
 
-/// One line of the input.
+/// One object of the input.
 struct ImportedKey {
     key: Vec<u8>,
     value: Vec<u8>,
@@ -36,8 +38,7 @@ struct ImportedKey {
 }
 
 impl ImportedKey {
-    fn parse(line: &str, args: &ImportArgs) -> Result<Self, Failure> {
-        let object: Value = serde_json::from_str(line).map_err(|_| Failure::failed("invalid JSON"))?;
+    fn parse(object: &Value, args: &ImportArgs) -> Result<Self, Failure> {
         let lease = object["lease"].as_str().map(str::to_owned);
         let ttl = match &object["ttl"] {
             Value::Null => None,
@@ -54,8 +55,8 @@ impl ImportedKey {
             ));
         }
         Ok(Self {
-            key: args.kind.get(&object, "key")?,
-            value: args.kind.get(&object, "value")?,
+            key: args.kind.get(object, "key")?,
+            value: args.kind.get(object, "value")?,
             ttl,
             lease,
         })
@@ -68,7 +69,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
             write_keys(&store, args, io::stdin().lock()).await?
         } else {
             let checked = check_input(&store, args).await?;
-            write_keys(&store, args, BufReader::new(checked)).await?
+            write_keys(&store, args, checked).await?
         };
         let message = format!("{written} keys imported");
         print_result(&args.store.at, &json!({"pairs": written}), &message);
@@ -76,15 +77,14 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     })
 }
 
-/// Copies standard input to an unnamed file. Fails if a line is invalid or would replace a value.
+/// Copies standard input to an unnamed file. Fails if an object is invalid or would replace a value.
 async fn check_input(store: &Store, args: &ImportArgs) -> Result<File, Failure> {
     let mut spool = BufWriter::new(tempfile::tempfile().context(SPOOL_ERROR)?);
     let mut check = OverwriteCheck::new(store.clone());
-    for (number, line) in (1_u64..).zip(io::stdin().lines()) {
-        let line = line.map_err(|error| line_failure(number, &error.into(), 0))?;
-        let imported = ImportedKey::parse(&line, args).map_err(|cause| line_failure(number, &cause, 0))?;
+    let mut objects = JsonObjects::new(io::stdin().lock());
+    while let Some((object, imported)) = next_key(&mut objects, args, 0)? {
         check.add((imported.key, imported.value)).await?;
-        writeln!(spool, "{line}").context(SPOOL_ERROR)?;
+        writeln!(spool, "{object}").context(SPOOL_ERROR)?;
     }
     // Standard input carries the keys, so it cannot carry a confirmation.
     if let Some(keys) = check.finish("key").await? {
@@ -97,20 +97,29 @@ async fn check_input(store: &Store, args: &ImportArgs) -> Result<File, Failure> 
     Ok(file)
 }
 
-fn line_failure(number: u64, cause: &Failure, written: usize) -> Failure {
-    Failure::failed(format!("line {number}: {cause}; {written} keys were imported"))
+/// Returns the next object with its key. A failure states that `written` keys were imported before it.
+fn next_key(
+    objects: &mut JsonObjects<impl Read>,
+    args: &ImportArgs,
+    written: usize,
+) -> Result<Option<(Value, ImportedKey)>, Failure> {
+    let next = objects.next_object();
+    let failure =
+        |cause: &dyn Display| Failure::failed(format!("line {}: {cause}; {written} keys were imported", objects.line));
+    let Some(object) = next.map_err(|error| failure(&error))? else {
+        return Ok(None);
+    };
+    let imported = ImportedKey::parse(&object, args).map_err(|error| failure(&error))?;
+    Ok(Some((object, imported)))
 }
 
 /// Writes the keys of `input`, and returns their number.
-async fn write_keys(store: &Store, args: &ImportArgs, input: impl BufRead) -> Result<usize, Failure> {
+async fn write_keys(store: &Store, args: &ImportArgs, input: impl Read) -> Result<usize, Failure> {
     let mut batch: BTreeMap<Vec<u8>, Entry> = BTreeMap::new();
     let (mut bytes, mut written) = (0, 0);
     let mut granted_leases = BTreeMap::new();
-    for (number, line) in (1_u64..).zip(input.lines()) {
-        let parsed = line
-            .map_err(Failure::from)
-            .and_then(|line| ImportedKey::parse(&line, args));
-        let ImportedKey { key, value, ttl, lease } = parsed.map_err(|cause| line_failure(number, &cause, written))?;
+    let mut objects = JsonObjects::new(input);
+    while let Some((_, ImportedKey { key, value, ttl, lease })) = next_key(&mut objects, args, written)? {
         let size = key.len() + value.len();
         if batch.len() == BATCH_PAIRS || bytes + size > BATCH_BYTES {
             (written, bytes) = (written + batch.len(), 0);

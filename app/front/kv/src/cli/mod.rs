@@ -10,6 +10,7 @@ mod etcd;
 mod import;
 mod installed;
 mod join;
+mod json_input;
 mod locate;
 mod overwrites;
 mod real_stores;

@@ -47,7 +47,7 @@ pub(crate) enum KvCommand {
     Snapshot(SnapshotCommand),
     /// Print keys and values as JSON lines, for `import`
     Export(ExportArgs),
-    /// Write keys from JSON lines on standard input: `{"key": "a", "value": "1"}`
+    /// Write keys from JSON lines or a JSON array on standard input: `{"key": "a", "value": "1"}`
     Import(ImportArgs),
     /// List the versions of a key, newest first
     Mvcc(MvccArgs),
