@@ -221,7 +221,7 @@ fn the_crates_of_the_diagnosis_keep_their_order() {
     let layers: [&[&str]; 10] = [
         &["qd-diagnosis"],
         &["qd-host-model"],
-        &["qd-logs-entry", "qd-inspect", "qd-catalog"],
+        &["qd-logs-entry", "qd-logs-source", "qd-inspect", "qd-catalog"],
         &["qd-host-events", "qd-host-sampler"],
         &["qd-services"],
         &["qd-service-logs"],

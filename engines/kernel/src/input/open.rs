@@ -5,10 +5,11 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::fs::{FileType, Mode, OFlags};
+use qd_logs_source::FileFollower;
+use qd_logs_source::journal::{Journalctl, query_journal};
+use rustix::fs::FileType;
 
 use crate::{KmsgError, KmsgReader};
 
@@ -99,24 +100,14 @@ fn group_advice() -> &'static str {
     }
 }
 
-/// A child process that is killed when it is dropped.
-pub(super) struct ChildGuard(pub(super) Child);
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// An open source.
 pub(super) enum Input {
     Kmsg(KmsgReader),
     /// A regular file, which can grow or be replaced.
-    File(File, PathBuf),
+    File(FileFollower),
     /// A pipe or device, which ends when its writer closes it.
     Stream(File),
-    Journal(File, ChildGuard),
+    Journal(Journalctl),
     Console(File),
 }
 
@@ -164,17 +155,14 @@ fn open_host(follow: bool) -> Result<(Input, Option<String>), SourceError> {
     }
 }
 
-pub(super) fn open_file(path: &Path) -> io::Result<Input> {
-    // Without NONBLOCK, opening a named pipe waits for a writer.
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-    let opened = rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from);
-    let file = qd_root::files::or_open_as_root(opened.map(File::from), path)?;
+fn open_file(path: &Path) -> io::Result<Input> {
+    let file = qd_logs_source::open_for_user(path)?;
     let metadata = file.metadata()?;
     if metadata.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
     Ok(if metadata.is_file() {
-        Input::File(file, path.to_owned())
+        Input::File(FileFollower::new(path.to_owned(), file))
     } else {
         Input::Stream(file)
     })
@@ -182,22 +170,11 @@ pub(super) fn open_file(path: &Path) -> io::Result<Input> {
 
 /// Starts `journalctl`, if it shows this user any kernel message. Without access it prints nothing and succeeds.
 fn open_journal(follow: bool) -> Option<Input> {
-    let journalctl = || {
-        let mut command = Command::new("journalctl");
-        command.args(["--dmesg", "--quiet", "--no-pager", "--all", "--output=json"]);
-        command.stdin(Stdio::null()).stderr(Stdio::null());
-        command
-    };
-    journalctl()
-        .arg("--lines=1")
-        .output()
-        .ok()
-        .filter(|output| output.stdout.starts_with(b"{"))?;
-    let mut command = journalctl();
-    command.arg("--no-tail").args(follow.then_some("--follow"));
-    let mut child = ChildGuard(command.stdout(Stdio::piped()).spawn().ok()?);
-    let output = OwnedFd::from(child.0.stdout.take()?);
-    Some(Input::Journal(output.into(), child))
+    let last = query_journal(&["--dmesg", "--lines=1"], 1).ok();
+    last.filter(|records| records.starts_with(b"{"))?;
+    let mut arguments = vec!["--dmesg", "--all", "--no-tail"];
+    arguments.extend(follow.then_some("--follow"));
+    Journalctl::start(&arguments).ok().map(Input::Journal)
 }
 
 /// Upgrades a connection to the console's byte stream, as `qd vm console` does. This needs neither a runtime nor the VM

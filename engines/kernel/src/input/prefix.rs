@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::civil::{Date, DateTime, Time};
 use qd_core::{TimeContext, Timestamp};
+use qd_logs_source::journal::field_text;
 use serde_json::Value;
 
 use crate::{KmsgRecord, Line};
@@ -469,16 +470,10 @@ fn strip_undated_origin<'a>(text: &'a str, line: &mut Line) -> &'a str {
 /// Parses a line of `journalctl -o json`, or the record of Docker or a log shipper.
 fn parse_json(raw: &str) -> Option<Line> {
     let object: Value = serde_json::from_str(Some(raw).filter(|raw| raw.starts_with('{'))?).ok()?;
-    let text = match ["MESSAGE", "message", "msg", "log"]
+    let message = ["MESSAGE", "message", "msg", "log"]
         .into_iter()
-        .find_map(|key| object.get(key))?
-    {
-        Value::Array(bytes) => {
-            let bytes = Vec::from_iter(bytes.iter().filter_map(|byte| u8::try_from(byte.as_u64()?).ok()));
-            String::from_utf8_lossy(&bytes).into_owned()
-        }
-        other => other.as_str()?.to_owned(),
-    };
+        .find_map(|key| object.get(key));
+    let text = field_text(message.filter(|value| value.is_string() || value.is_array())?)?.into_owned();
     let number = |key: &str| object[key].as_str()?.parse::<u64>().ok();
     let uptime = number("_SOURCE_MONOTONIC_TIMESTAMP").or_else(|| number("__MONOTONIC_TIMESTAMP"));
     let uptime = uptime.map(Duration::from_micros);

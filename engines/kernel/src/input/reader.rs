@@ -1,16 +1,17 @@
 //! Reads a source step by step and folds its lines.
 
 use std::fmt;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use qd_core::{Clock, RealClock, TimeContext, Timestamp};
+use qd_logs_source::FileEvent;
+use qd_logs_source::journal::Output;
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::decode::Decoder;
-use super::open::{Input, open_file};
+use super::open::Input;
 use crate::{Entry, Folder, KmsgEvent, Line, LineParser, Source, SourceError};
 
 /// The longest wait of one read.
@@ -174,82 +175,85 @@ impl LogReader {
 
     /// Passes one chunk to the decoder.
     fn fill(&mut self) -> io::Result<ReadState> {
-        if let Input::File(file, _) = &mut self.input {
-            let position = file.stream_position()?;
-            match qd_os::sparse::next_data(file, position)? {
-                Some(data) if data > position => {
-                    file.seek(SeekFrom::Start(data))?;
-                    self.decoder.end_line();
-                }
-                // Files in /proc have contents, but no length.
-                None if position < file.metadata()?.len() => return self.at_end(),
-                _ => {}
-            }
-        }
         let is_history_over = self.opened_at.elapsed() >= HISTORY_TIMEOUT;
         let is_console_dump = matches!(self.input, Input::Console(_)) && !self.follow;
-        let (Input::File(file, _) | Input::Stream(file) | Input::Journal(file, _) | Input::Console(file)) =
-            &mut self.input
-        else {
-            return Ok(ReadState::End);
-        };
-        if !is_readable(file.as_fd(), POLL_INTERVAL) {
-            return Ok(match self.has_input || is_history_over {
-                true if is_console_dump => ReadState::End,
-                true => ReadState::Idle,
-                false => ReadState::Reading,
-            });
-        }
-        let mut chunk = [0; CHUNK_BYTES];
-        match file.read(&mut chunk) {
-            Ok(0) => self.at_end(),
-            Ok(length) => {
-                self.has_input = true;
-                self.decoder.push(&chunk[..length])?;
-                // A full chunk means that more is waiting.
-                Ok(match is_history_over && length < CHUNK_BYTES {
+        let length = match self.read_chunk() {
+            Ok(Some(FileEvent::Data(length))) => length,
+            Ok(Some(FileEvent::Hole)) => {
+                self.decoder.end_line();
+                return Ok(ReadState::Reading);
+            }
+            Ok(Some(FileEvent::Restart)) => {
+                self.decoder.restart();
+                return Ok(ReadState::Reading);
+            }
+            Ok(Some(FileEvent::End)) => return self.at_end(),
+            Ok(None) => {
+                return Ok(match self.has_input || is_history_over {
                     true if is_console_dump => ReadState::End,
-                    true if !self.is_live => ReadState::Idle,
-                    _ => ReadState::Reading,
-                })
+                    true => ReadState::Idle,
+                    false => ReadState::Reading,
+                });
             }
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                Ok(ReadState::Reading)
+                return Ok(ReadState::Reading);
             }
-            Err(error) => Err(error),
-        }
+            Err(error) => return Err(error),
+        };
+        self.has_input = true;
+        // A full chunk means that more is waiting.
+        Ok(match is_history_over && length < CHUNK_BYTES {
+            true if is_console_dump => ReadState::End,
+            true if !self.is_live => ReadState::Idle,
+            _ => ReadState::Reading,
+        })
     }
 
-    /// Handles the end of the bytes. A followed file is checked for rotation and truncation.
-    fn at_end(&mut self) -> io::Result<ReadState> {
-        match &mut self.input {
-            Input::File(file, path) if self.follow => {
-                let open = file.metadata()?;
-                let is_replaced = |new: std::fs::Metadata| {
-                    // Until the new file has data, the writer may still append to the old one.
-                    (new.dev(), new.ino()) != (open.dev(), open.ino()) && new.len() > 0
-                };
-                if path.metadata().is_ok_and(is_replaced) {
-                    self.input = open_file(path)?;
-                } else if open.len() < file.stream_position()? {
-                    file.rewind()?;
-                } else if open.modified()?.elapsed().is_ok_and(|age| age >= LINE_TIMEOUT) && self.decoder.end_line() {
-                    return Ok(ReadState::Reading);
-                } else {
-                    if self.is_idle {
-                        std::thread::sleep(POLL_INTERVAL);
+    /// Waits for input, and passes any bytes to the decoder. Returns `None` if nothing has arrived.
+    fn read_chunk(&mut self) -> io::Result<Option<FileEvent>> {
+        let mut chunk = [0; CHUNK_BYTES];
+        let event = match &mut self.input {
+            Input::Kmsg(_) => FileEvent::End,
+            Input::Journal(program) => {
+                return Ok(match program.read(POLL_INTERVAL)? {
+                    Output::Records(records) => {
+                        self.decoder.push(&records)?;
+                        Some(FileEvent::Data(records.len()))
                     }
-                    return Ok(ReadState::Idle);
-                }
-                self.decoder.restart();
-                Ok(ReadState::Reading)
+                    Output::Silence => None,
+                    Output::End => Some(FileEvent::End),
+                });
             }
-            Input::Journal(_, child) => match child.0.wait() {
-                Ok(status) if !status.success() => Err(io::Error::other(format!("journalctl failed: {status}"))),
-                _ => Ok(ReadState::End),
-            },
-            _ => Ok(ReadState::End),
+            Input::File(follower) if is_readable(follower.file().as_fd(), POLL_INTERVAL) => {
+                follower.next_event(&mut chunk)?
+            }
+            Input::Stream(file) | Input::Console(file) if is_readable(file.as_fd(), POLL_INTERVAL) => {
+                match file.read(&mut chunk)? {
+                    0 => FileEvent::End,
+                    length => FileEvent::Data(length),
+                }
+            }
+            Input::File(_) | Input::Stream(_) | Input::Console(_) => return Ok(None),
+        };
+        if let FileEvent::Data(length) = event {
+            self.decoder.push(&chunk[..length])?;
         }
+        Ok(Some(event))
+    }
+
+    /// Handles the end of the bytes. A followed file may get more.
+    fn at_end(&mut self) -> io::Result<ReadState> {
+        let (Input::File(follower), true) = (&self.input, self.follow) else {
+            return Ok(ReadState::End);
+        };
+        let age = follower.file().metadata()?.modified()?.elapsed();
+        if age.is_ok_and(|age| age >= LINE_TIMEOUT) && self.decoder.end_line() {
+            return Ok(ReadState::Reading);
+        }
+        if self.is_idle {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(ReadState::Idle)
     }
 }
 

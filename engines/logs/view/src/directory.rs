@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use qd_logs_entry::internal::decode;
 use qd_logs_entry::{Error, Result};
+use qd_logs_source::{FileId, is_compressed, without_compression};
 use qd_root::files::{self, FileInfo};
 
-use crate::order::{Rank, is_compressed, without_compression};
+use crate::order::Rank;
 use crate::shared::Shared;
-use crate::store::Identity;
 
 /// The number of files that a view for queries opens from a directory under any limit on open files.
 const MIN_QUERY_FILE_LIMIT: usize = 900;
@@ -31,7 +31,7 @@ const LISTING_PAUSE_FACTOR: u32 = 20;
 pub(crate) struct Directory {
     path: PathBuf,
     /// Files already opened from here, so that a file the user closed is not reopened.
-    seen: HashSet<(PathBuf, Identity)>,
+    seen: HashSet<(PathBuf, FileId)>,
     /// Whether files beyond the limit have been reported.
     has_overflowed: bool,
     /// The directory's modification time at the last listing.
@@ -289,7 +289,7 @@ impl Directory {
             .filter(|source| !source.is_replaced.load(Ordering::Relaxed));
         let names: HashSet<PathBuf> = current.filter_map(|source| source.path()).collect();
         let in_place = sources.iter().filter(|source| source.is_in_place());
-        let open: HashSet<Identity> = in_place.map(|source| source.identity()).collect();
+        let open: HashSet<FileId> = in_place.map(|source| source.identity()).collect();
         for path in listing.files {
             let Ok(meta) = files::metadata(&path) else { continue };
             let is_archive = is_compressed(&path.to_string_lossy());
@@ -331,8 +331,8 @@ fn skipped(path: &Path, error: &Error) -> String {
     }
 }
 
-fn identity(meta: &FileInfo) -> Identity {
-    Identity {
+fn identity(meta: &FileInfo) -> FileId {
+    FileId {
         device: meta.device,
         inode: meta.inode,
     }

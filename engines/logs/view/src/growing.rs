@@ -1,9 +1,6 @@
 //! Follows a file whose lines are converted or reordered, and which therefore cannot be read in place.
 
-use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::io::{self, Read};
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,28 +25,5 @@ impl Read for GrowingInput {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-    }
-}
-
-/// A file that is opened again at its end, if it has been replaced or truncated.
-pub(crate) struct RotatingFile {
-    pub path: PathBuf,
-    pub file: File,
-}
-
-impl Read for RotatingFile {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buf)?;
-        if count == 0 {
-            let meta = self.file.metadata()?;
-            let current = qd_root::files::identity(&self.path);
-            let is_replaced = current.is_some_and(|identity| identity != (meta.dev(), meta.ino()));
-            let position = self.file.stream_position()?;
-            // The old file may have grown just before it was replaced.
-            if meta.len() < position || is_replaced && meta.len() == position {
-                self.file = qd_root::files::open(&self.path)?;
-            }
-        }
-        Ok(count)
     }
 }

@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use qd_logs_source::HEAD_BYTES;
 use qd_os::sparse;
 
-/// The number of bytes at the start of a log by which its copies are recognised.
-pub(crate) const HEAD_BYTES: usize = 2048;
 /// The number of NULs that stay of each hole. They end the line before it, and the head by which copies are recognised
 /// stays that of the file.
 const KEPT_BYTES: u64 = HEAD_BYTES as u64;

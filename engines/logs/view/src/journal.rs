@@ -2,73 +2,29 @@
 
 use qd_core::Timestamp;
 use qd_logs_entry::internal::stated_level;
+use qd_logs_source::journal::field_text;
 use serde_json::{Map, Value};
 
 /// The syslog priority of each level.
 const PRIORITIES: [i64; 6] = [7, 7, 6, 4, 3, 2];
 
-/// Appends a line of `journalctl --output=json` to `out`, unconverted if it is invalid. Returns the entry's cursor.
-pub(crate) fn convert(line: &[u8], out: &mut Vec<u8>) -> Option<String> {
-    let Ok(entry) = serde_json::from_slice::<Map<String, Value>>(line) else {
-        out.extend_from_slice(line.trim_ascii_end());
-        return None;
-    };
-    out.extend_from_slice(to_syslog(&entry).as_bytes());
-    Some(entry.get("__CURSOR")?.as_str()?.to_owned())
-}
-
-/// Converts the output of `journalctl --output=json` to the text of a `journal://` source.
+/// Converts the output of `journalctl --output=json` to the text of a `journal://` source. An invalid line is kept.
 pub fn journal_text(json: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
     for line in json.split_inclusive(|byte| *byte == b'\n') {
-        convert(line, &mut text);
+        match serde_json::from_slice(line) {
+            Ok(entry) => text.extend_from_slice(to_syslog(&entry).as_bytes()),
+            Err(_) => text.extend_from_slice(line.trim_ascii_end()),
+        }
         text.push(b'\n');
     }
     text
 }
 
-/// Returns the part of the journal that journalctl's standard error reports as unread. `--quiet` and JSON output
-/// suppress its hint about permissions.
-pub fn journal_omission(stderr: &str) -> Option<String> {
-    if stderr.contains("not seeing messages from") {
-        return Some(
-            "only this user's entries were read: permission denied; use sudo, or join the group systemd-journal"
-                .to_owned(),
-        );
-    }
-    stderr
-        .lines()
-        .find(|line| line.contains(", ignoring file"))
-        .map(|line| format!("{line:.300}"))
-}
-
-/// Returns whether the system's journal exists and cannot be opened.
-pub(crate) fn is_denied() -> bool {
-    let roots = ["/run/log/journal", "/var/log/journal"].into_iter();
-    roots.flat_map(std::fs::read_dir).flatten().flatten().any(|machine| {
-        let file = std::fs::File::open(machine.path().join("system.journal"));
-        file.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
-    })
-}
-
-/// Converts a field to text. journalctl writes invalid UTF-8 as a byte array, and a repeated field as an array.
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Array(list) if list.iter().all(Value::is_u64) => {
-            let bytes: Vec<u8> = list.iter().filter_map(|b| b.as_u64().map(|b| b as u8)).collect();
-            String::from_utf8_lossy(&bytes).into_owned()
-        }
-        Value::Array(list) => list.iter().map(text).collect::<Vec<_>>().join(" "),
-        Value::Null => String::new(),
-        other => other.to_string(),
-    }
-}
-
 fn to_syslog(entry: &Map<String, Value>) -> String {
     let get = |names: &[&str]| {
         let found = names.iter().find_map(|name| entry.get(*name));
-        found.map(text).filter(|t| !t.is_empty())
+        found.and_then(field_text).filter(|text| !text.is_empty())
     };
     let number = |name: &str| get(&[name]).and_then(|t| t.parse::<i64>().ok());
     // Header fields must not contain whitespace.
@@ -105,12 +61,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> String {
-        let mut out = Vec::new();
-        for line in text.lines() {
-            convert(line.as_bytes(), &mut out);
-            out.push(b'\n');
-        }
-        String::from_utf8(out).unwrap()
+        String::from_utf8(journal_text(text.as_bytes())).unwrap()
     }
 
     #[test]

@@ -142,7 +142,7 @@ pub use screen::{Anchor, MAX_ROWS};
 pub use select::{EntryVisitor, SelectedEntry, Selection};
 pub use split::MAX_LINE;
 pub use sql::SqlLimits;
-pub use store::{Identity, copy_as_lines};
+pub use store::copy_as_lines;
 pub use stream::{Scope, parallel::query_threads};
 pub use tail::{LogEnds, Tail};
 pub use view::{Live, MAX_SOURCES, Options, SearchState, Snapshot, SourceState, View};

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use qd_logs_entry::{Error, Result};
+use qd_logs_source::FileId;
 use qd_os::atomic::{self, Fsync};
 use serde_json::{Value, json};
 
@@ -12,7 +13,6 @@ use crate::block::BLOCK_SHIFT;
 use crate::row::Pos;
 use crate::sanitize::clip;
 use crate::source::Kind;
-use crate::store::Identity;
 use crate::view::View;
 
 /// The maximum number of marks.
@@ -163,7 +163,7 @@ impl View {
     /// Returns a line's mark key, or `None` for live sources and streams, which have no persistent file.
     pub fn mark_key(&self, pos: Pos) -> Result<Option<MarkKey>> {
         let source = self.shared().source(pos.source)?;
-        let Identity { device, inode } = source.identity();
+        let FileId { device, inode } = source.identity();
         if inode == 0 || matches!(source.kind, Kind::Live(_)) {
             return Ok(None);
         }
@@ -178,7 +178,7 @@ impl View {
 
     /// Returns the position of a mark, if its file is open and a line starts at its offset.
     pub fn marked(&self, key: MarkKey) -> Result<Option<Pos>> {
-        let own = Identity {
+        let own = FileId {
             device: key.device,
             inode: key.inode,
         };

@@ -2,7 +2,8 @@
 //! ends, and is killed when its source or view closes.
 
 mod child;
-mod commands;
+mod docker;
+mod journal;
 mod remote;
 mod ssh;
 
@@ -11,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use qd_core::follow::{FollowStatus, ReplayFilter, follow};
-use qd_core::{Timestamp, Wake};
+use qd_core::Wake;
+use qd_core::follow::{FollowStatus, follow};
+use qd_logs_source::journal::{History, StopHandle};
 use qd_ssh::{Destination, Url};
 use rustix::process::{Pid, Signal};
 use tokio::net::unix::pipe::Sender;
@@ -20,7 +22,8 @@ use tokio::sync::Notify;
 
 use crate::origin::Origin;
 use crate::sanitize::clip;
-use commands::{CommandLog, Position};
+use docker::DockerLog;
+use journal::JournalLog;
 use qd_logs_entry::{Error, Result};
 use ssh::RemoteFile;
 
@@ -34,37 +37,28 @@ pub fn is_location(text: &str) -> bool {
         .is_some_and(|(scheme, _)| !scheme.is_empty() && scheme.bytes().all(|c| c.is_ascii_alphanumeric()))
 }
 
-/// The entries with which a journal starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum History {
-    All,
-    /// The last ones, if it is followed.
-    Recent,
-    Since(Timestamp),
-}
-
 /// The way in which a location is read.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum CommandSpec {
-    Command(Position),
+    /// A container.
+    Docker(String),
+    /// A unit, or an empty name for the whole journal.
+    Journal(String),
     /// A host and a path there.
     Ssh(Destination, String),
 }
 
 impl CommandSpec {
-    fn argv(&self) -> Vec<String> {
+    fn program(&self) -> &'static str {
         match self {
-            CommandSpec::Command(position) => position.argv(true),
-            CommandSpec::Ssh(..) => words(&["ssh"]),
+            CommandSpec::Docker(_) => "docker",
+            CommandSpec::Journal(_) => "journalctl",
+            CommandSpec::Ssh(..) => "ssh",
         }
     }
 }
 
-fn words(list: &[&str]) -> Vec<String> {
-    list.iter().map(|word| (*word).to_owned()).collect()
-}
-
-fn command_spec(location: &str, history: History) -> Result<CommandSpec> {
+fn command_spec(location: &str) -> Result<CommandSpec> {
     let error_for = |reason: &str| Error::Location {
         location: location.to_owned(),
         reason: reason.to_owned(),
@@ -81,16 +75,9 @@ fn command_spec(location: &str, history: History) -> Result<CommandSpec> {
             if rest.is_empty() || !rest.chars().all(good) {
                 return Err(error_for("expected docker:// followed by a container name or ID"));
             }
-            Ok(CommandSpec::Command(Position::Docker {
-                container: rest.to_owned(),
-                filter: ReplayFilter::default(),
-            }))
+            Ok(CommandSpec::Docker(rest.to_owned()))
         }
-        "journal" => {
-            let mut request = qd_root::JournalRequest::default();
-            rest.clone_into(&mut request.unit);
-            Ok(CommandSpec::Command(Position::Journal(request, history)))
-        }
+        "journal" => Ok(CommandSpec::Journal(rest.to_owned())),
         "ssh" => {
             let url = Url::parse(location).filter(|url| url.path.len() > 1);
             let url = url.ok_or_else(|| error_for("expected ssh://host/path or ssh://user@host:port/path"))?;
@@ -119,6 +106,7 @@ pub(crate) struct PipeState {
     group: Mutex<Option<Pid>>,
     /// Whether only the leader is killed, because the group may have the proxy of a shared connection.
     spares_group: AtomicBool,
+    journalctl: StopHandle,
     stderr_lines: Mutex<Vec<String>>,
     ended: Mutex<Option<String>>,
     closed: Notify,
@@ -137,6 +125,7 @@ impl PipeState {
             changed,
             group: Mutex::default(),
             spares_group: AtomicBool::new(false),
+            journalctl: StopHandle::default(),
             stderr_lines: Mutex::default(),
             ended: Mutex::default(),
             closed: Notify::new(),
@@ -157,6 +146,7 @@ impl PipeState {
     pub(crate) fn close(&self) {
         self.closed.notify_one();
         self.kill_group();
+        self.journalctl.stop();
     }
 
     fn kill_group(&self) {
@@ -264,14 +254,14 @@ pub(crate) fn start(
     follows: bool,
     state: &Arc<PipeState>,
 ) -> Result<Box<dyn Read + Send>> {
-    let spec = command_spec(location, history)?;
-    let name = spec.argv().into_iter().next().unwrap_or_default();
+    let spec = command_spec(location)?;
+    let name = spec.program();
     let error_for = |reason: String| Error::Location {
         location: location.to_owned(),
         reason,
     };
     let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-    if !std::env::split_paths(&path).any(|directory| directory.join(&name).is_file()) {
+    if !std::env::split_paths(&path).any(|directory| directory.join(name).is_file()) {
         return Err(error_for(format!("{name} is not installed: not found in PATH")));
     }
     let cannot_start = |error: io::Error| error_for(format!("cannot start {name}: {error}"));
@@ -291,7 +281,8 @@ pub(crate) fn start(
             follows,
         };
         match spec {
-            CommandSpec::Command(position) => follow(&mut CommandLog::new(position, output), &status).await,
+            CommandSpec::Docker(container) => follow(&mut DockerLog::new(container, output), &status).await,
+            CommandSpec::Journal(unit) => follow(&mut JournalLog::new(&unit, history, output), &status).await,
             CommandSpec::Ssh(host, path) => follow(&mut RemoteFile::new(host, path, output), &status).await,
         }
     };
@@ -315,23 +306,13 @@ pub(crate) fn start(
 mod tests {
     use super::*;
 
-    fn argv(location: &str) -> Vec<String> {
-        command_spec(location, History::All)
-            .map(|spec| spec.argv())
-            .unwrap_or_default()
-    }
-
     #[test]
     fn locations_are_programs() {
-        assert_eq!(argv("docker://web-1"), ["docker", "logs", "-ft", "web-1"]);
-        assert_eq!(argv("journal://nginx").last().unwrap(), "--unit=nginx");
-        assert!(!argv("journal://").iter().any(|w| w.starts_with("--unit")));
-        let since = command_spec("journal://", History::Since(Timestamp(5_900_000_000)))
-            .unwrap()
-            .argv();
-        assert_eq!(since.last().unwrap(), "--since=@5");
-        let Ok(CommandSpec::Ssh(host, path)) = command_spec("ssh://ops@[::1]:2222/var/log/it's.log", History::All)
-        else {
+        let spec = |location| command_spec(location).unwrap();
+        assert_eq!(spec("docker://web-1"), CommandSpec::Docker("web-1".to_owned()));
+        assert_eq!(spec("journal://nginx"), CommandSpec::Journal("nginx".to_owned()));
+        assert_eq!(spec("journal://"), CommandSpec::Journal(String::new()));
+        let CommandSpec::Ssh(host, path) = spec("ssh://ops@[::1]:2222/var/log/it's.log") else {
             panic!("not a remote file");
         };
         assert_eq!(
@@ -355,7 +336,7 @@ mod tests {
             "ssh://host/a\nb",
             "gopher://x",
         ] {
-            let error = command_spec(bad, History::All).unwrap_err().to_string();
+            let error = command_spec(bad).unwrap_err().to_string();
             assert!(error.contains(bad.split('\n').next().unwrap()), "{error}");
         }
         assert!(is_location("docker://x") && !is_location("/var/log/x") && !is_location("a/b://x"));

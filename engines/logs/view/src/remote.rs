@@ -2,15 +2,13 @@
 
 use std::path::Path;
 
-pub use crate::directory::is_log;
-pub use crate::journal::{journal_omission, journal_text};
-pub use crate::origin::{HostZone, denied_directories_script, modified_script, parent_patterns, parse_modified};
-use crate::{Identity, Tail, View, order, rotation};
+use qd_logs_source::FileId;
+pub use qd_logs_source::journal::journal_omission;
 
-/// Returns whether `path` has the name of a rotated copy of `log`.
-pub fn is_rotation_of(path: &Path, log: &Path) -> bool {
-    order::is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy())
-}
+pub use crate::directory::is_log;
+pub use crate::journal::journal_text;
+pub use crate::origin::{HostZone, denied_directories_script, modified_script, parent_patterns, parse_modified};
+use crate::{Tail, View, rotation};
 
 /// Returns the first bytes of a file's unpacked text, to compare with [`TailPosition::head`].
 pub fn read_head(path: &Path) -> Vec<u8> {
@@ -28,7 +26,7 @@ pub struct TailPosition {
     /// Its name when it was opened.
     pub name: String,
     /// Its device and inode.
-    pub identity: Identity,
+    pub identity: FileId,
     /// Its first bytes.
     pub head: Vec<u8>,
     /// The offset of the first unread line.

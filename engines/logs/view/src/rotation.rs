@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use qd_logs_entry::internal::decode;
+use qd_logs_source::{Age, FileId, HEAD_BYTES, is_compressed, is_rotation_of, possible_rotations, rotations_after};
 use qd_root::files;
 
-use crate::holes::HEAD_BYTES;
-use crate::order::{Age, Rank, is_compressed, is_rotation_of};
+use crate::order::Rank;
 use crate::shared::Shared;
 use crate::source::{Kind, Source, Truncation};
 
@@ -57,18 +57,6 @@ fn has_end_of(source: &Source, path: &Path) -> bool {
         file.read_exact_at(&mut ends[0], from).is_ok() && store.read_at_file_offset(&mut ends[1], from).is_ok();
     // If the source has just been truncated, `follow_truncation` opens the copy.
     is_read && ends[0] == ends[1] || source.is_rewritten()
-}
-
-/// Returns the files beside a log that have its name with a suffix of rotation.
-fn rotated_files(log: &Path) -> Vec<PathBuf> {
-    let directory = log.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let names = files::list(directory.unwrap_or(Path::new("."))).unwrap_or_default();
-    let mut copies: Vec<PathBuf> = names.into_iter().map(|name| log.with_file_name(name)).collect();
-    copies.retain(|path| {
-        is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy())
-            && files::metadata(path).is_ok_and(|meta| meta.is_file)
-    });
-    copies
 }
 
 impl Shared {
@@ -138,20 +126,14 @@ impl Shared {
             return Vec::new();
         };
         let since = UNIX_EPOCH + Duration::from_nanos(store.load().modified().try_into().unwrap_or(0));
-        let is_later = |path: &Path| files::metadata(path).is_ok_and(|meta| meta.modified >= Some(since));
-        let rank = |path: &Path| Rank::from_name(&path.to_string_lossy());
-        let mut paths = rotated_files(log);
-        paths.retain(|path| rank(path).log == old.rank.log);
-        // Of a file and its archive, the archive may be incomplete.
-        paths.sort_by_cached_key(|path| (rank(path).age, is_compressed(&path.to_string_lossy())));
-        paths.dedup_by_key(|path| rank(path).age);
         let (identity, head) = (old.identity(), old.head());
-        let is_old = |path: &PathBuf| {
-            files::identity(path) == Some((identity.device, identity.inode))
+        let is_old = |path: &Path| {
+            FileId::from_path(path) == Some(identity)
                 || is_compressed(&path.to_string_lossy()) && is_same_head(&read_head(path), &head)
         };
-        let first = paths.iter().rposition(is_old).map_or(paths.len(), |own| own + 1);
-        paths.drain(first..).filter(|path| is_later(path)).collect()
+        let mut paths = rotations_after(log, is_old);
+        paths.retain(|path| files::metadata(path).is_ok_and(|meta| meta.is_file && meta.modified >= Some(since)));
+        paths
     }
 
     /// Opens the copy that logrotate's `copytruncate` made of a source.
@@ -162,13 +144,12 @@ impl Shared {
             original: source.id,
             generation: source.index().generation.saturating_sub(1),
         };
-        let (mut copies, rank) = (
-            rotated_files(&log),
-            Rank {
-                age,
-                ..source.rank.clone()
-            },
-        );
+        let rank = Rank {
+            age,
+            ..source.rank.clone()
+        };
+        let mut copies = possible_rotations(&log);
+        copies.retain(|path| files::metadata(path).is_ok_and(|meta| meta.is_file));
         copies.sort_by_cached_key(|path| std::cmp::Reverse(files::metadata(path).ok().and_then(|meta| meta.modified)));
         copies.truncate(MAX_CANDIDATES);
         // A file is incomplete while the one from which it is compressed exists.

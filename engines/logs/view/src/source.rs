@@ -12,14 +12,15 @@ use parking_lot::Mutex;
 use qd_core::{Record, Timestamp};
 use qd_logs_entry::internal::{Missing, NONE, Profile, Reader, Resolver, SECOND, SourceSettings};
 use qd_logs_entry::{Extractor, Result};
+use qd_logs_source::{FileId, Fingerprint};
 
 use crate::block::{BLOCK, Lines};
-use crate::holes::{HEAD_BYTES, HoleMap};
+use crate::holes::HoleMap;
 use crate::index::{CHUNK, CHUNK_BLOCKS, Chunk, Index, TruncatedLines};
 use crate::live::Ring;
 use crate::order::Rank;
 use crate::split::MAX_LINE;
-use crate::store::{Identity, Store};
+use crate::store::Store;
 pub(crate) use indexing::Claim;
 pub(crate) use retention::CLOSE_TIMEOUT;
 
@@ -47,10 +48,8 @@ struct Work {
     sampled: u64,
     /// The approximate start time of each chunk for which it was needed, used to complete partial timestamps.
     start_times: Option<Arc<Vec<Option<i64>>>>,
-    /// The last bytes before the known end, used to detect a rewrite.
-    tail: Vec<u8>,
-    /// The first bytes, used to recognise a copy.
-    head: Vec<u8>,
+    /// Reveals a rewrite, and identifies a copy. Its offsets are those of the store.
+    fingerprint: Fingerprint,
     /// The modification time when the file was last checked for a rewrite.
     modified: i64,
     extractors: Vec<Extractor>,
@@ -74,11 +73,7 @@ impl Work {
 
     /// Returns whether the bytes that were read are no longer those of the file.
     fn is_rewritten(&self, store: &Store) -> bool {
-        let differs = |known: &[u8], offset: u64| {
-            let mut now = vec![0; known.len()];
-            store.read_at(&mut now, offset).is_ok() && now != known
-        };
-        differs(&self.tail, self.index.len - self.tail.len() as u64) || differs(&self.head, 0)
+        self.fingerprint.differs(&|bytes, offset| store.read_at(bytes, offset))
     }
 }
 
@@ -194,10 +189,10 @@ impl Source {
         }
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> FileId {
         match &self.kind {
             Kind::File(store) => store.load().identity,
-            Kind::Live(_) => Identity::default(),
+            Kind::Live(_) => FileId::default(),
         }
     }
 
@@ -243,12 +238,12 @@ impl Source {
 
     /// Returns the first bytes, as of the last [`Source::grow`].
     pub(crate) fn head(&self) -> Vec<u8> {
-        self.work.lock().head.clone()
+        self.work.lock().fingerprint.head.clone()
     }
 
     /// Sets the first bytes of a compressed file, which are unpacked only later.
     pub(crate) fn set_head(&self, head: Vec<u8>) {
-        self.work.lock().head = head;
+        self.work.lock().fingerprint.head = head;
     }
 
     /// Returns whether the next [`Source::grow`] will find the file truncated.
@@ -393,10 +388,10 @@ impl Source {
         let mut status = store.status();
         let old = work.index.len;
         let is_added_archive = store.spill.is_some() && !is_unpacking && self.is_replaced.load(Ordering::Relaxed);
-        work.obsolete_since = ((status.is_deleted || is_added_archive) && status.len == old)
+        work.obsolete_since = ((status.path.is_deleted || is_added_archive) && status.len == old)
             .then(|| work.obsolete_since.unwrap_or_else(std::time::Instant::now));
         let mut changed = false;
-        if status.moved && !self.rotated.swap(true, Ordering::AcqRel) {
+        if status.path.is_replaced && !self.rotated.swap(true, Ordering::AcqRel) {
             self.note("file was rotated; the old file stays open".to_owned());
             changed = true;
         }
@@ -416,7 +411,7 @@ impl Source {
                 holes.file_offset(old),
                 store.holes.map().file_offset(status.len)
             ));
-            let head = std::mem::take(&mut work.head);
+            let head = std::mem::take(&mut work.fingerprint.head);
             *self.truncated.lock() = Some(Truncation { head, len: old, holes });
             work.restart();
         } else if status.len == old && work.published.is_some() && work.index.is_unpacking == is_unpacking {
@@ -443,19 +438,9 @@ impl Source {
         work.index.chunks.resize(count, None);
         work.index.len = status.len;
         work.index.blocks = status.len.div_ceil(BLOCK);
-        let mut tail = vec![0; status.len.min(64) as usize];
-        let from = status.len - tail.len() as u64;
-        let got = store.read_at(&mut tail, from).unwrap_or(0);
-        work.index.partial = got > 0 && tail.get(got - 1) != Some(&b'\n');
-        work.tail = tail;
-        if work.head.len() < HEAD_BYTES {
-            let mut head = vec![0; status.len.min(HEAD_BYTES as u64) as usize];
-            let got = store.read_at(&mut head, 0).unwrap_or(0);
-            head.truncate(got);
-            if head.len() > work.head.len() {
-                work.head = head;
-            }
-        }
+        work.fingerprint
+            .advance(status.len, &|bytes, offset| store.read_at(bytes, offset));
+        work.index.partial = work.fingerprint.last_byte().is_some_and(|byte| byte != b'\n');
         // Recomputed on demand. Indexed chunks keep their own start times.
         work.start_times = None;
         self.publish(&mut work, true);

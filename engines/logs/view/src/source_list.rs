@@ -9,6 +9,7 @@ use std::time::Duration;
 use encoding_rs::Encoding;
 use qd_logs_entry::internal::source_settings;
 use qd_logs_entry::{Error, Result};
+use qd_logs_source::FileId;
 use rustix::process::{Resource, getrlimit};
 
 use crate::holes::HoleMap;
@@ -212,7 +213,7 @@ impl Shared {
         source.rank.epoch = source.id;
         // The file that next gets a rotated name is found through the log's own name.
         *source.is_replaced.get_mut() = old.path().is_some_and(|log| log != path);
-        if !source.is_in_place() && source.identity() != crate::Identity::default() {
+        if !source.is_in_place() && source.identity() != FileId::default() {
             source.set_head(crate::rotation::read_head(path));
         }
         source.grow();

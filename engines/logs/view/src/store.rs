@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use qd_logs_entry::internal::records::{self, RecordReader};
 use qd_logs_entry::internal::{SourceSettings, decode};
 use qd_logs_entry::{Error, Result};
+use qd_logs_source::{FileFollower, FileId, PathStatus, file_id};
 use qd_redact::Redactor;
 
-use crate::growing::{GrowingInput, RotatingFile};
+use crate::growing::GrowingInput;
 use crate::holes::Holes;
 use crate::spool::Spool;
 
@@ -31,15 +32,6 @@ const MAX_BACKLOG_BYTES: u64 = 64 << 20;
 const MIN_BACKLOG_BYTES: u64 = 2 << 20;
 /// The interval between checks of a full backlog.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The identity of a file, independent of its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct Identity {
-    /// The device.
-    pub device: u64,
-    /// The inode.
-    pub inode: u64,
-}
 
 /// The state of background unpacking.
 #[derive(Debug, Default)]
@@ -66,7 +58,7 @@ pub(crate) struct Store {
     backing: Backing,
     /// The remote mount of a file that is read in place.
     pub mount: Option<qd_os::remote::RemoteMount>,
-    pub identity: Identity,
+    pub identity: FileId,
     pub origin: std::sync::OnceLock<Arc<crate::origin::Origin>>,
     /// When the file was last changed, in nanoseconds since 1970; [`STREAM`] for a stream.
     modified: AtomicI64,
@@ -165,10 +157,7 @@ impl Store {
         } else {
             file.read_at(&mut head, 0).map_err(io_error(path))?
         };
-        let identity = Identity {
-            device: meta.dev(),
-            inode: meta.ino(),
-        };
+        let identity = file_id(&meta);
         // Files in /proc and /sys have contents, but no length.
         let has_no_length = got > 0 && file.metadata().is_ok_and(|meta| meta.len() == 0);
         if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
@@ -176,9 +165,8 @@ impl Store {
         }
         if unpacking.records.is_some() && records::is_needed(&head[..got]) {
             let input = if unpacking.may_follow && is_appendable(&file, &head[..got], meta.len()) {
-                let path = path.to_owned();
                 Input {
-                    reader: Box::new(RotatingFile { path, file }),
+                    reader: Box::new(FileFollower::new(path.to_owned(), file)),
                     is_followed: true,
                 }
             } else {
@@ -205,7 +193,7 @@ impl Store {
 
     /// Spools a stream that can only be read once.
     pub(crate) fn spool(path: &Path, reader: Box<dyn Read + Send>, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
-        Store::unpack(path, Input::once(reader), Identity::default(), STREAM, unpacking)
+        Store::unpack(path, Input::once(reader), FileId::default(), STREAM, unpacking)
     }
 
     /// Returns a store of the same source with other bytes, which `reader` derives from these.
@@ -225,7 +213,7 @@ impl Store {
     fn unpack(
         path: &Path,
         input: Input,
-        identity: Identity,
+        identity: FileId,
         modified: i64,
         unpacking: UnpackOptions<'_>,
     ) -> Result<Arc<Store>> {
@@ -369,22 +357,15 @@ impl Store {
         let Backing::File(file) = &self.backing else {
             return FileStatus {
                 len: self.holes.map().store_offset(self.len()),
-                moved: false,
-                is_deleted: false,
+                path: PathStatus::default(),
             };
         };
         let meta = file
             .metadata()
             .inspect(|meta| self.modified.store(modified(meta), Ordering::Relaxed));
-        let is_unlinked = meta.as_ref().is_ok_and(|meta| meta.nlink() == 0);
-        let len = meta.map_or(0, |meta| self.holes.measure(file, meta.len()));
-        let own = (self.identity.device, self.identity.inode);
-        let current = qd_root::files::identity(&self.path);
         FileStatus {
-            len,
-            moved: current.is_some_and(|identity| identity != own),
-            // Some file systems count no links.
-            is_deleted: is_unlinked && current != Some(own),
+            len: meta.as_ref().map_or(0, |meta| self.holes.measure(file, meta.len())),
+            path: PathStatus::check(&self.path, self.identity, meta.as_ref().ok()),
         }
     }
 
@@ -404,8 +385,7 @@ impl Store {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileStatus {
     pub len: u64,
-    pub moved: bool,
-    pub is_deleted: bool,
+    pub path: PathStatus,
 }
 
 /// Returns the number of bytes by which a stream may be ahead of its reader under a spill limit.

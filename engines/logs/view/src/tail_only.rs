@@ -7,13 +7,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use qd_logs_entry::Result;
+use qd_logs_source::{FileId, is_compressed};
 
 use crate::index::CHUNK_BLOCKS;
-use crate::order::is_compressed;
 use crate::row::Pos;
 use crate::shared::Shared;
 use crate::source::Source;
-use crate::store::Identity;
 use crate::view::{Options, View};
 
 /// The size up to which a directory's archive is unpacked without a request.
@@ -98,7 +97,7 @@ impl View {
             return Ok(());
         }
         self.index_all();
-        let is_unpacking = |source: &Source| source.index().is_unpacking && source.identity() != Identity::default();
+        let is_unpacking = |source: &Source| source.index().is_unpacking && source.identity() != FileId::default();
         self.wait_for(cancelled, |_| {
             !shared.has_closed_archives() && !shared.sources().iter().any(|source| is_unpacking(source))
         })

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::order::is_rotation_of;
+use qd_logs_source::is_rotation_of;
+
 use crate::source::Source;
 
 /// The offsets that a tail had reached in logs when they were last truncated, by name.

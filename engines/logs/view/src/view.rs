@@ -10,11 +10,12 @@ use jiff::tz::TimeZone;
 use qd_core::follow::FollowState;
 use qd_core::{Record, Severity, Timestamp, WatchCell};
 use qd_logs_entry::{Error, Format, Result};
+use qd_logs_source::journal::History;
 
 use crate::SourceRule;
 use crate::directory::Directory;
 use crate::filter::{FilterState, PreviewState};
-use crate::program::{History, PipeState};
+use crate::program::PipeState;
 use crate::shared::Shared;
 use crate::source::Source;
 

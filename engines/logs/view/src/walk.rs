@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 
 use qd_logs_entry::Result;
 use qd_logs_entry::internal::NONE;
+use qd_logs_source::Age;
 
 use crate::block::{BlockKeys, Lines};
 use crate::index::{CHUNK_BLOCKS, Index};
 use crate::mask::Mask;
-use crate::order::{Age, Rank};
+use crate::order::Rank;
 use crate::row::Pos;
 use crate::shared::Shared;
 use crate::source::Source;

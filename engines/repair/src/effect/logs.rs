@@ -213,9 +213,7 @@ impl LogReader {
         scan_journal(&records, self.since, &mut |_, entry| {
             lines.push(self.classifier.entry(entry))
         });
-        let last = records.rsplit(|byte| *byte == b'\n').nth(1).unwrap_or_default();
-        let last: serde_json::Value = serde_json::from_slice(last).unwrap_or_default();
-        if let Some(cursor) = last["__CURSOR"].as_str() {
+        if let Some(cursor) = qd_logs_source::journal::last_cursor(&records) {
             self.journal_position = format!("--after-cursor={cursor}");
         }
     }

@@ -15,6 +15,8 @@ mod read;
 mod report;
 mod system;
 
+pub use qd_logs_source::{FileId, file_id, journal::query_journal, rotations, unrotated};
+
 #[cfg(feature = "find")]
 pub use crate::find::{
     configured::{LogSetting, configured_logs, is_current_log, launch_logs},
@@ -31,16 +33,15 @@ pub use crate::{
         JOURNAL,
         follow::JournalFollower,
         has_journal,
-        query::{query_journal, read_journal_range, read_journal_tail},
+        query::{read_journal_range, read_journal_tail},
         records::{JournalWriter, scan_journal},
     },
     names::is_log_name,
     program::{most_specific, program_of_log},
     read::{
-        file::{FileId, OpenLog, check_mount, describe_error, file_id},
+        file::{OpenLog, check_mount, describe_error},
         follow::{Addition, Follower},
         range::{Extent, read_range},
-        rotation::{rotations, unrotated},
     },
     report::{EntryReport, author_of, is_journal_entry, level_of, message_of},
     system::{MAX_LOG_AGE, SystemLog, is_installer_log, system_logs},

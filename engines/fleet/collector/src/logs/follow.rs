@@ -9,6 +9,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
+use qd_logs_source::is_rotation_of;
 use qd_logs_view::{EntryJoiner, EntryRows, Row, Tail, View};
 
 use super::{
@@ -239,12 +240,11 @@ impl Follower {
     /// Returns whether a path is that of a followed log, or of a rotated copy. The view follows those itself.
     fn is_followed(&self, path: &Path) -> bool {
         let text = path.to_string_lossy();
-        let is_suffix = |rest: &str| {
-            rest.is_empty() || rest == ".old" || rest.starts_with(['.', '-']) && rest[1..].starts_with(char::is_numeric)
-        };
-        self.paths
-            .iter()
-            .any(|known| text.strip_prefix(&*known.to_string_lossy()).is_some_and(is_suffix))
+        self.paths.iter().any(|known| {
+            let known = known.to_string_lossy();
+            // A number before the extension, as in `app-2.log`, may be that of another log.
+            text == known || text.starts_with(&*known) && is_rotation_of(&text, &known)
+        })
     }
 
     fn add_new_files(&mut self, query: &LogQuery) {

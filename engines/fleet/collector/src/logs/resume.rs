@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_logs_view::remote::{TailPosition, is_rotation_of, read_head};
+use qd_logs_view::remote::{TailPosition, read_head};
 
 use super::is_compressed;
 use crate::protocol::{Checkpoint, FilePosition};
@@ -23,6 +23,10 @@ impl From<TailPosition> for FilePosition {
             is_rotated: false,
         }
     }
+}
+
+fn is_rotation_of(path: &Path, log: &Path) -> bool {
+    qd_logs_source::is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy())
 }
 
 struct Candidate {

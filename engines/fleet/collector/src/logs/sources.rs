@@ -10,6 +10,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
+pub use qd_logs_source::is_compressed;
 use qd_logs_view::remote;
 
 use crate::protocol::{LogQuery, LogSummary};
@@ -61,13 +62,6 @@ pub(super) struct Sources {
     pub(super) files: Vec<PathBuf>,
     /// The units of journals. An empty name is the whole journal.
     pub(super) units: Vec<String>,
-}
-
-/// Returns whether a file's name is that of an archive.
-pub fn is_compressed(name: &str) -> bool {
-    [".gz", ".zst", ".xz", ".bz2"]
-        .iter()
-        .any(|suffix| name.ends_with(suffix))
 }
 
 fn matching(pattern: &str) -> Vec<PathBuf> {

@@ -8,6 +8,7 @@ use qd_inspect::{
     ProcessDir,
     files::{is_remote, join},
 };
+use qd_logs_source::journal::{field_text, record_time};
 use qd_service_logs::{Follower, OpenLog, query_journal};
 
 use super::states::StoreStates;
@@ -129,11 +130,7 @@ fn nearby_logs(process: &Process, sample: &Sample) -> Vec<FoundLog> {
 /// Returns the time and message of one line of journalctl's JSON.
 fn journal_line(json: &[u8]) -> Option<(Timestamp, String)> {
     let fields: serde_json::Value = serde_json::from_slice(json).ok()?;
-    let micros: i64 = fields["__REALTIME_TIMESTAMP"].as_str()?.parse().ok()?;
-    Some((
-        Timestamp(micros.checked_mul(1000)?),
-        fields["MESSAGE"].as_str()?.to_owned(),
-    ))
+    Some((record_time(json)?, field_text(&fields["MESSAGE"])?.into_owned()))
 }
 
 #[derive(Default)]

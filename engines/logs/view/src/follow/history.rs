@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use qd_core::follow::FollowState;
 use qd_logs_entry::internal::Missing;
+use qd_logs_source::FileId;
 
 use crate::source::Source;
-use crate::store::Identity;
 use crate::view::View;
 
 /// The interval over which the growth of streams is measured.
@@ -23,7 +23,7 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns whether a source is a pipe or a program's output.
 pub(super) fn is_stream(source: &Source) -> bool {
-    source.identity() == Identity::default()
+    source.identity() == FileId::default()
 }
 
 /// Returns whether a time in nanoseconds is between `start` and now.

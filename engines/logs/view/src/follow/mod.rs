@@ -10,8 +10,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use qd_logs_source::{Age, is_compressed};
+
 use crate::entry_walk::EntryWalk;
-use crate::order::{Age, is_compressed};
 use crate::row::{Pos, Row};
 use crate::select::{EntryVisitor, SMALL_INPUT_BYTES, SelectedEntry, Selection, Selector};
 use crate::source::Source;

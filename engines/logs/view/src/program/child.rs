@@ -1,12 +1,12 @@
 //! One run of a program that reads a log.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use qd_logs_source::journal::JournalError;
 use rustix::process::{Pid, WaitId, WaitIdOptions};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
@@ -28,19 +28,15 @@ pub(super) enum ProgramError {
     #[error("{message}")]
     Exited { message: String, code: Option<i32> },
     #[error("{0}")]
+    Journal(#[from] JournalError),
+    #[error("{0}")]
     Io(#[from] io::Error),
-}
-
-/// A process that this one or the root helper has started.
-pub(super) enum Process {
-    Own(std::process::Child),
-    Root(qd_root::RootChild),
 }
 
 /// A child in its own process group. Dropping it kills the group.
 pub(super) struct Child {
     program: String,
-    process: Process,
+    process: std::process::Child,
     state: Arc<PipeState>,
     pub(super) stdin: Sender,
     pub(super) stdout: BufReader<Receiver>,
@@ -77,29 +73,14 @@ impl Child {
             .spawn()
             .map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?;
         *state.group.lock() = Some(Pid::from_child(&process));
-        let pipes = [stdin.into(), stdout.into(), stderr.into()];
-        Child::new(program, Process::Own(process), pipes, state)
-    }
-
-    /// Takes over a started process, with the pipes of its standard input, output and error.
-    pub(super) fn new(
-        program: String,
-        process: Process,
-        pipes: [OwnedFd; 3],
-        state: &Arc<PipeState>,
-    ) -> io::Result<Child> {
-        let [stdin, stdout, stderr] = pipes;
-        let stdin = Sender::from_owned_fd(stdin)?;
-        let stdout = BufReader::with_capacity(1 << 16, Receiver::from_owned_fd(stdout)?);
-        let mut stderr = BufReader::new(Receiver::from_owned_fd(stderr)?);
+        let stdin = Sender::from_owned_fd(stdin.into())?;
+        let stdout = BufReader::with_capacity(1 << 16, Receiver::from_owned_fd(stdout.into())?);
+        let mut stderr = BufReader::new(Receiver::from_owned_fd(stderr.into())?);
         state.stderr_lines.lock().clear();
-        let (notes, is_journal) = (Arc::clone(state), program == "journalctl");
+        let notes = Arc::clone(state);
         let collect = async move {
             let mut line = Vec::new();
             while let Ok(true) = read_line(&mut stderr, &mut line).await {
-                if is_journal && let Some(text) = crate::journal::journal_omission(&String::from_utf8_lossy(&line)) {
-                    notes.omission.lock().get_or_insert(text);
-                }
                 notes.push_stderr(&line);
             }
         };
@@ -116,22 +97,16 @@ impl Child {
     /// Kills what remains of the group. That comes first, because reaping frees the ID for other processes.
     fn reap(&mut self) -> io::Result<ExitStatus> {
         self.state.kill_group();
-        match &mut self.process {
-            Process::Own(child) => child.wait(),
-            Process::Root(child) => child.wait(),
-        }
+        self.process.wait()
     }
 
     /// Waits for the exit, after the output has ended. Every exit is returned as [`ProgramError::Exited`].
     pub(super) async fn exit(&mut self) -> ProgramError {
-        let pid = match &self.process {
-            Process::Own(child) => Some(Pid::from_child(child)),
-            Process::Root(_) => None,
-        };
+        let pid = Pid::from_child(&self.process);
         let stderr = self.stderr.take();
         let exited = async move {
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-            while pid.is_some_and(|pid| matches!(rustix::process::waitid(WaitId::Pid(pid), options), Ok(None))) {
+            while matches!(rustix::process::waitid(WaitId::Pid(pid), options), Ok(None)) {
                 sleep(EXIT_POLL_INTERVAL).await;
             }
             if let Some(stderr) = stderr {
@@ -159,9 +134,6 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // The helper terminates and reaps its own child.
-        if matches!(self.process, Process::Own(_)) {
-            let _already_reaped = self.reap();
-        }
+        let _already_reaped = self.reap();
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use memchr::{memchr, memmem};
 use qd_core::follow::{FollowState, FollowStatus, LOGIN_RETRY, LogSource, ReadEnd};
 use qd_core::retry::Retry;
+use qd_logs_source::{is_compressed, is_rotation_of, without_compression};
 use qd_os::text::shell_quote;
 use qd_ssh::{CONNECT_TIMEOUT, Connection, Destination, Purpose};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +21,6 @@ use tokio::time::{sleep, timeout};
 
 use super::Output;
 use super::child::{Child, ProgramError};
-use crate::order::{is_compressed, is_rotation_of, without_compression};
 use crate::origin::{HostZone, modified_script, parse_modified};
 
 /// The number of bytes by which a position is recognised.

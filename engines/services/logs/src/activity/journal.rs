@@ -3,29 +3,50 @@
 use std::{collections::HashMap, io, path::Path};
 
 use qd_core::Timestamp;
+use qd_logs_source::journal::{History, JournalReader, is_denied};
 
 use super::tally::{MINUTE, Tally};
-use crate::{
-    journal::follow::{JournalCursor, MAX_BACKLOG},
-    report::is_error,
-    scan_journal,
-};
+use crate::{report::is_error, scan_journal};
 
-#[derive(Debug, Default)]
+/// The output of one read. It holds the first 10,000 records, even with long messages.
+const MAX_OUTPUT_BYTES: usize = 32 << 20;
+
+#[derive(Debug)]
 pub(super) struct JournalMeter {
     whole: Tally,
     units: HashMap<String, Tally>,
-    cursor: JournalCursor,
+    reader: JournalReader,
+}
+
+impl Default for JournalMeter {
+    fn default() -> Self {
+        Self {
+            whole: Tally::default(),
+            units: HashMap::new(),
+            reader: JournalReader::new("", History::Recent).brief(),
+        }
+    }
 }
 
 impl JournalMeter {
+    fn new_records(&mut self, root: &Path) -> io::Result<Vec<u8>> {
+        if is_denied(root) && !qd_root::is_active() {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let records = self.reader.read_to_end(MAX_OUTPUT_BYTES)?;
+        if records.len() >= MAX_OUTPUT_BYTES {
+            return Err(io::Error::other("journalctl printed too much"));
+        }
+        Ok(records)
+    }
+
     /// Counts the entries since the last read, or at first the last ones. `root` is the machine's.
     pub(super) fn read(&mut self, root: &Path, now: Timestamp) -> io::Result<()> {
         if now.since(self.whole.covered_to) > MINUTE {
             *self = Self::default();
         }
-        let is_first = !self.cursor.has_started();
-        let records = self.cursor.read(root, now).inspect_err(|_| *self = Self::default())?;
+        let is_first = !self.reader.has_cursor();
+        let records = self.new_records(root).inspect_err(|_| *self = Self::default())?;
         scan_journal(&records, now, &mut |writer, entry| {
             let is_error = is_error(entry, None);
             let own = (writer.unit.clone()).map(|unit| self.units.entry(unit).or_default());
@@ -34,7 +55,7 @@ impl JournalMeter {
                 tally.store(entry, is_error);
             }
         });
-        if is_first && records.split(|byte| *byte == b'\n').count() > MAX_BACKLOG {
+        if is_first && self.reader.lacks_history() {
             self.whole.covered_from = self.whole.first_time().unwrap_or(now);
         }
         self.whole.advance(now);

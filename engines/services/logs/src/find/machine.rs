@@ -463,16 +463,17 @@ mod tests {
 
     #[test]
     fn one_user_cannot_crowd_out_the_logs_of_others() {
+        let id = |inode| FileId { device: 1, inode };
         let file = |inode: u64, owner| LogFile {
-            id: (1, inode),
+            id: id(inode),
             owner,
             modified: Timestamp(100 + i64::try_from(inode).unwrap()),
             ..LogFile::default()
         };
         let files = [file(0, 33), file(1, 1000), file(2, 1000), file(3, 1000)];
         let files = files.into_iter().map(|file| (file.id, file)).collect();
-        assert_eq!(replaced_file(&files, 1000, Timestamp(200)), Some((1, 1)));
+        assert_eq!(replaced_file(&files, 1000, Timestamp(200)), Some(id(1)));
         assert_eq!(replaced_file(&files, 1000, Timestamp(50)), None);
-        assert_eq!(replaced_file(&files, 0, Timestamp(50)), Some((1, 1)));
+        assert_eq!(replaced_file(&files, 0, Timestamp(50)), Some(id(1)));
     }
 }

@@ -1,7 +1,6 @@
-//! Reads the systemd journal through `journalctl`.
+//! Reads the systemd journal within budgets, and attributes its entries to their writers.
 
 pub(crate) mod follow;
-mod program;
 pub(crate) mod query;
 pub(crate) mod records;
 

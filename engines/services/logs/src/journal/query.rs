@@ -1,50 +1,20 @@
 //! Reads a part of the journal on request.
 
-use std::{
-    io,
-    ops::RangeInclusive,
-    time::{Duration, Instant},
-};
+use std::{io, ops::RangeInclusive, time::Instant};
 
 use qd_core::Timestamp;
 use qd_logs_entry::ScannedEntry;
+use qd_logs_source::journal::{Journalctl, Output, query_journal, record_time};
 
-use super::{
-    program::{Journalctl, Progress},
-    records::{JournalWriter, record_time, scan_journal},
-};
+use super::records::{JournalWriter, scan_journal};
 use crate::read::range::{Extent, seconds, share, timestamp};
 
-/// journalctl needs seconds for a large journal on a cold disk.
-pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The output that is parsed at once. A stack trace is split only where two such chunks meet.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The output for the end of a service's journal. It holds 1,000 records, unless their messages are very long.
 const MAX_TAIL_BYTES: usize = 4 << 20;
 /// The number of places at which a journal that is too long is sampled.
 const SAMPLES: i64 = 16;
-
-/// Returns the records that journalctl prints for these arguments, for [`scan_journal`].
-///
-/// Records after about `max_bytes` are left out. Fails if journalctl fails, or takes more than 10 seconds.
-pub fn query_journal(arguments: &[&str], max_bytes: usize) -> io::Result<Vec<u8>> {
-    let deadline = Instant::now() + QUERY_TIMEOUT;
-    let mut program = Journalctl::start(arguments)?;
-    while program.output.buffer.len() < max_bytes {
-        match program
-            .output
-            .fill(deadline.saturating_duration_since(Instant::now()))?
-        {
-            Progress::End => {
-                program.finish()?;
-                break;
-            }
-            Progress::Output if Instant::now() < deadline => {}
-            _ => return Err(io::Error::new(io::ErrorKind::TimedOut, "journalctl timed out")),
-        }
-    }
-    Ok(program.output.take_records())
-}
 
 /// Passes the last 1,000 records of this boot that satisfy journalctl's `matches`, as entries.
 ///
@@ -79,24 +49,27 @@ fn read_period(
 ) -> io::Result<bool> {
     let since = format!("--since=@{}", period.start().max(&0));
     let until = format!("--until=@{}", period.end().max(&0) + 1);
-    let mut program = Journalctl::start(&[&[since.as_str(), until.as_str()], matches].concat())?;
+    let mut program = Journalctl::start_brief(&[&[since.as_str(), until.as_str()], matches].concat())?;
+    let mut chunk = Vec::new();
     loop {
-        let progress = program
-            .output
-            .fill(deadline.saturating_duration_since(Instant::now()))?;
-        let is_last = progress != Progress::Output || Instant::now() >= deadline;
-        if is_last || program.output.buffer.len() >= CHUNK_BYTES {
-            let records = program.output.take_records();
-            scan_journal(&records, timestamp(*period.end()), &mut |writer, entry| {
-                if let Some(time) = entry.time() {
-                    each(writer, entry, seconds(time));
-                }
-            });
+        let output = program.read(deadline.saturating_duration_since(Instant::now()));
+        if let Ok(Output::Records(records)) = &output {
+            chunk.extend_from_slice(records);
         }
-        if progress == Progress::End {
-            return program.finish().map(|()| true);
-        } else if is_last {
-            return Ok(false);
+        let is_last = !matches!(output, Ok(Output::Records(_))) || Instant::now() >= deadline;
+        if is_last || chunk.len() >= CHUNK_BYTES {
+            scan_journal(
+                &std::mem::take(&mut chunk),
+                timestamp(*period.end()),
+                &mut |writer, entry| {
+                    if let Some(time) = entry.time() {
+                        each(writer, entry, seconds(time));
+                    }
+                },
+            );
+        }
+        if is_last {
+            return Ok(output? == Output::End);
         }
     }
 }

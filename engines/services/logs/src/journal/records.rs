@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use qd_core::Timestamp;
 use qd_host_model::container_id;
 use qd_logs_entry::{ScannedEntry, Scanner};
+use qd_logs_source::journal::field_text;
 use serde_json::Value;
 
 /// The origin of an entry of the journal.
@@ -71,13 +72,6 @@ impl JournalWriter {
     }
 }
 
-/// Returns the time at which the journal received a record.
-pub(super) fn record_time(line: &[u8]) -> Option<Timestamp> {
-    let record: Value = serde_json::from_slice(line).ok()?;
-    let micros: i64 = record["__REALTIME_TIMESTAMP"].as_str()?.parse().ok()?;
-    Some(Timestamp(micros.saturating_mul(1000)))
-}
-
 struct Record {
     writer: JournalWriter,
     /// The JSON, with its line end.
@@ -91,12 +85,9 @@ struct Record {
 impl Record {
     fn parse(line: &str) -> Option<Self> {
         let fields: Value = serde_json::from_str(line).ok().filter(Value::is_object)?;
-        let message = &fields["MESSAGE"];
-        let (is_indented, is_frame) = match message.as_str() {
-            Some(text) => (text.starts_with([' ', '\t']), text.trim_start().starts_with("at ")),
-            // journalctl prints a message with control characters as an array of bytes.
-            None => (message[0] == b' ' || message[0] == b'\t', false),
-        };
+        let message = field_text(&fields["MESSAGE"]).unwrap_or_default();
+        let is_indented = message.starts_with([' ', '\t']);
+        let is_frame = message.trim_start().starts_with("at ");
         let mut record = Self {
             writer: JournalWriter::new(&fields),
             line: format!("{line}\n"),

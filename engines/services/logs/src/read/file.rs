@@ -4,7 +4,6 @@ use std::{
     fs::{File, Metadata},
     io,
     ops::Range,
-    os::unix::fs::MetadataExt,
     path::Path,
 };
 
@@ -12,7 +11,6 @@ use qd_core::Timestamp;
 use qd_inspect::files::{modified, open_regular};
 use qd_logs_entry::{ScannedEntry, Scanner};
 use qd_os::sparse;
-use rustix::fs::{Mode, OFlags};
 
 use crate::{formats, fragments};
 
@@ -24,15 +22,6 @@ const HEADER_SAMPLE_BYTES: u64 = 4 << 10;
 const MAX_UNDATED: usize = 40;
 /// The start of a text that decides whether it is binary.
 pub(crate) const BINARY_PROBE_BYTES: usize = 512;
-
-/// The device and inode of a file.
-pub type FileId = (u64, u64);
-
-/// Returns the identity of a file, which survives a rename.
-#[must_use]
-pub fn file_id(info: &Metadata) -> FileId {
-    (info.dev(), info.ino())
-}
 
 /// Returns whether a text starts with binary data. A log that was truncated while open starts with NULs alone.
 pub(crate) fn is_binary(text: &[u8]) -> bool {
@@ -104,10 +93,7 @@ impl OpenLog {
     /// Neither a named pipe in its place nor a hung mount blocks.
     pub fn open_for_user(path: &Path) -> io::Result<Self> {
         check_mount(path)?;
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let opened = rustix::fs::open(path, flags, Mode::empty());
-        let file = qd_root::files::or_open_as_root(opened.map(File::from).map_err(Into::into), path)?;
-        Self::new(file, &path.to_string_lossy())
+        Self::new(qd_logs_source::open_for_user(path)?, &path.to_string_lossy())
     }
 
     /// Wraps a regular file that was opened at `path`.

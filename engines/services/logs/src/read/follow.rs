@@ -1,12 +1,13 @@
 //! Follows a file through rotation and truncation, within a budget of bytes.
 
-use std::io;
+use std::{io, path::Path};
 
 use qd_core::Timestamp;
 use qd_logs_entry::{ScannedEntry, Scanner};
+use qd_logs_source::{Position, Remainder, is_compressed, rotations};
 use qd_os::sparse;
 
-use super::file::{FileId, OpenLog, file_id, is_binary, zone_offset};
+use super::file::{OpenLog, is_binary, zone_offset};
 use crate::fragments::read_masked;
 
 /// The size of the end from which the format is detected, and of each part of the past that is read.
@@ -30,12 +31,33 @@ pub struct Addition {
     pub cost: u64,
 }
 
+impl Addition {
+    /// Adds the lines of the next file. Their weights are averaged by size.
+    fn append(&mut self, next: Addition) {
+        if self.cost == 0 {
+            *self = next;
+            return;
+        }
+        let represented = self.weight * self.cost as f64 + next.weight * next.cost as f64;
+        self.cost += next.cost;
+        self.weight = represented / self.cost as f64;
+        self.is_cut |= next.is_cut;
+        self.text.extend(next.text);
+    }
+}
+
+/// Whether the last line of a file can still be completed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    MayGrow,
+    Final,
+}
+
 /// The position in a log, and its format. It holds no descriptor, so the file can be deleted or unmounted between reads.
 #[derive(Debug, Default)]
 pub struct Follower {
-    id: Option<FileId>,
     /// The start of the next line. It is `None` before the first read.
-    offset: Option<u64>,
+    position: Option<Position>,
     /// The end of the data at the last read.
     end: u64,
     scanner: Option<Scanner>,
@@ -53,41 +75,64 @@ impl Follower {
     /// Returns the start of the next line, or `None` before the first read.
     #[must_use]
     pub fn offset(&self) -> Option<u64> {
-        self.offset
+        self.position.as_ref().map(Position::offset)
     }
 
     /// Continues at an offset where a line starts. All lines after it count as added.
     pub fn seek(&mut self, offset: u64) {
-        self.offset = Some(offset);
+        self.position = Some(Position::at(offset));
     }
 
     /// Reads what has been added, or at first the last lines. Of more than `limit` bytes, the end is a sample.
     ///
-    /// A file that has been truncated, or that is not the one of the last read, is read from its start.
+    /// After a rotation or truncation, the rest of the old file comes first, unless it is compressed or gone.
     pub fn read(&mut self, log: &OpenLog, limit: u64) -> io::Result<Addition> {
-        let id = file_id(log.metadata());
-        let is_replaced = self.id.replace(id).is_some_and(|previous| previous != id);
-        if is_replaced || self.offset > Some(log.metadata().len()) {
-            self.offset = Some(0);
+        let Some(position) = &self.position else {
+            return self.read_file(log, 0, limit, Ending::MayGrow);
+        };
+        let unread = position.unread(Path::new(&log.path), &log.file)?;
+        let mut rotated = Vec::new();
+        for Remainder { file, offset } in unread.rotated {
+            rotated.push((OpenLog::new(file, &log.path)?, offset));
         }
-        let is_backlog = self.offset.is_none();
-        let offset = self.offset.unwrap_or(0).min(log.end);
+        let files = rotated.iter().map(|(file, offset)| (file, *offset));
+        let files = Vec::from_iter(files.chain(unread.offset.map(|offset| (log, offset))));
+        let mut all = Addition::default();
+        for (index, (file, offset)) in files.iter().enumerate() {
+            let files_left = (files.len() - index) as u64;
+            let ending = if files_left == 1 {
+                Ending::MayGrow
+            } else {
+                Ending::Final
+            };
+            all.append(self.read_file(file, *offset, (limit - all.cost) / files_left, ending)?);
+        }
+        Ok(all)
+    }
+
+    /// Reads one file from `offset` on, and moves the position to its end.
+    fn read_file(&mut self, log: &OpenLog, offset: u64, limit: u64, ending: Ending) -> io::Result<Addition> {
+        let offset = offset.min(log.end);
         let start = offset.max(log.end.saturating_sub(limit));
         let sparse::Excerpt { mut text, end, .. } = read_masked(&log.file, start..log.end, offset)?;
         let has_grown = std::mem::replace(&mut self.end, log.end) != log.end;
         let mut unfinished = 0;
         if is_binary(&text) {
             text.clear();
+        } else if ending == Ending::Final {
+            text.extend(text.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
         } else if has_grown || !self.takes_unfinished_line {
             unfinished = text.iter().rev().take_while(|byte| **byte != b'\n').count();
         }
         text.truncate(text.len() - unfinished);
         // The reader stops before the end if only NULs follow.
-        self.offset = Some(if unfinished == 0 {
+        let next_line = if unfinished == 0 {
             log.end
         } else {
             end - unfinished as u64
-        });
+        };
+        let is_backlog = self.position.is_none();
+        self.position.get_or_insert_default().advance(&log.file, next_line)?;
         if !text.is_empty() && (self.scanner.is_none() || offset < DETECTION_BYTES) {
             self.detect(log)?;
         }
@@ -129,7 +174,10 @@ impl Follower {
     #[must_use]
     pub fn sample_past(&self, log: &OpenLog) -> Vec<Vec<u8>> {
         let mut parts = Vec::new();
-        if let Ok(rotated) = OpenLog::open(&format!("{}.1", log.path)) {
+        let is_rotated = |path: &String| path.len() > log.path.len() && path.starts_with(&log.path);
+        let mut paths = rotations(&log.path).into_iter().map(|(path, _)| path);
+        let last = paths.rfind(is_rotated).filter(|path| !is_compressed(path));
+        if let Some(rotated) = last.and_then(|path| OpenLog::open(&path).ok()) {
             parts.push(rotated.text(0..PART_BYTES));
             parts.push(rotated.text(rotated.end.saturating_sub(PART_BYTES).max(PART_BYTES)..rotated.end));
         }
@@ -167,5 +215,30 @@ mod tests {
         assert_eq!(append("a longer third\n"), ("a longer third\n".to_owned(), false));
         fs::write(&path, "").unwrap();
         assert_eq!(append("four\n").0, "four\n");
+        fs::write(&path, "").unwrap();
+        assert_eq!(append("a longer fifth\n").0, "a longer fifth\n");
+    }
+
+    #[test]
+    fn the_end_of_a_rotated_file_is_read_within_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, rotated) = (directory.path().join("a.log"), directory.path().join("a.log.1"));
+        let mut follower = Follower::default();
+        let mut read = || follower.read(&OpenLog::open_for_user(&path).unwrap(), 1000).unwrap();
+        let mut old = fs::File::create(&path).unwrap();
+        old.write_all(b"one\n").unwrap();
+        read();
+        fs::rename(&path, &rotated).unwrap();
+        fs::write(&path, "").unwrap();
+        old.write_all(b"two\nthr").unwrap();
+        assert_eq!(read().text, b"two\n");
+        old.write_all(b"ee").unwrap();
+        fs::write(&path, "four\n").unwrap();
+        assert_eq!(read().text, b"three\nfour\n");
+
+        fs::write(&rotated, "four\n".repeat(1001)).unwrap();
+        fs::write(&path, "five\n".repeat(1000)).unwrap();
+        let sample = read();
+        assert_eq!((sample.cost, sample.weight, sample.is_cut), (1000, 10.0, true));
     }
 }

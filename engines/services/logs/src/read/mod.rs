@@ -3,4 +3,3 @@
 pub(crate) mod file;
 pub(crate) mod follow;
 pub(crate) mod range;
-pub(crate) mod rotation;

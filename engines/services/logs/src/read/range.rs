@@ -10,12 +10,10 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_logs_entry::{ScannedEntry, Scanner};
+use qd_logs_source::{rotations, without_compression};
 use qd_os::sparse::{self, TextReader};
 
-use super::{
-    file::{OpenLog, zone_offset},
-    rotation::{rotations, without_compression},
-};
+use super::file::{OpenLog, zone_offset};
 use crate::formats;
 
 /// The unit in which a log is read or, if time is short, skipped.

@@ -44,13 +44,9 @@ impl Position {
         cursor
     }
 
-    /// Returns whether `cursor` names this position's entry. Its sequence number is ignored, because that changes when
-    /// journald moves the entry from `/run` to `/var`.
+    /// Returns whether `cursor` names this position's entry.
     pub(super) fn is_entry(&self, cursor: &str) -> bool {
-        fn identity(cursor: &str) -> &str {
-            cursor.split_once(";b=").map_or(cursor, |(_, rest)| rest)
-        }
-        identity(self.cursor()) == identity(cursor)
+        qd_logs_source::journal::is_same_entry(self.cursor(), cursor)
     }
 
     /// Returns the number of unread entries before the one at `cursor`, if both are numbered in the same sequence.

@@ -23,6 +23,7 @@ use qd_logs_model::{
     LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Value, batch::MAX_BATCH_EVENTS,
     blocking,
 };
+use qd_logs_source::journal::field_text;
 use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
 use tokio::{
@@ -613,25 +614,16 @@ fn record(line: &[u8]) -> Result<Record, String> {
     let text = String::from_utf8_lossy(line);
     let parsed: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&text).map_err(|e| e.to_string())?;
     let mut fields = BTreeMap::new();
-    for (name, v) in parsed {
-        let v = match v {
-            serde_json::Value::String(s) => s,
-            // A field that is too large for JSON output, or empty.
-            serde_json::Value::Null => continue,
-            serde_json::Value::Array(items) => {
-                let bytes: Option<Vec<u8>> = items
-                    .iter()
-                    .map(|i| i.as_u64().and_then(|n| u8::try_from(n).ok()))
-                    .collect();
-                match bytes {
-                    Some(b) => String::from_utf8_lossy(&b).into_owned(),
-                    // Several values of one field.
-                    None => serde_json::Value::Array(items).to_string(),
-                }
+    for (name, value) in parsed {
+        let text = match value {
+            serde_json::Value::String(text) => Some(text),
+            // As in Vector, the values of a repeated field stay a list.
+            serde_json::Value::Array(ref items) if !items.iter().all(serde_json::Value::is_u64) => {
+                Some(value.to_string())
             }
-            other => other.to_string(),
+            _ => field_text(&value).map(String::from),
         };
-        fields.insert(name, v);
+        fields.extend(text.map(|text| (name, text)));
     }
     let cursor = fields.remove("__CURSOR");
     Ok(Record { fields, cursor })
