@@ -57,7 +57,7 @@ pub struct RotatedName {
 }
 
 impl RotatedName {
-    /// Parses a name or path. The number of an instance or a process (`app-2.log`) is part of the log's name.
+    /// Parses a name or path. The number of an instance (`app-2.log`) is part of the log's name.
     #[must_use]
     pub fn parse(name: &str) -> Self {
         let bare = without_compression(name);
@@ -72,7 +72,6 @@ impl RotatedName {
         let part = |group: &str| parts.name(group).map_or("", |found| found.as_str());
         let age = match part("date") {
             "" => Age::Numbered(Reverse(part("counter").parse().unwrap_or(0))),
-            date if !part("extension").is_empty() && may_be_pid(date) => return None,
             date => {
                 let numbers = date.split(|character: char| !character.is_ascii_digit());
                 Age::Dated(numbers.filter_map(|digits| digits.parse().ok()).collect())
@@ -86,20 +85,28 @@ impl RotatedName {
     }
 }
 
-/// Returns whether digits are too few for a Unix time, and do not start with a year.
-fn may_be_pid(date: &str) -> bool {
-    date.len() < "1700000000".len() && !date.starts_with("20")
+/// Returns whether the first number of a date is neither a Unix time nor starts with a year, as a process ID does.
+fn is_instance_number(age: &Age) -> bool {
+    let Age::Dated(numbers) = age else { return false };
+    let first = numbers.first().map(u64::to_string).unwrap_or_default();
+    first.len() < "1700000000".len() && !first.starts_with("20")
 }
 
 /// Returns a path without the number, date or suffix of a rotation. The number of an instance (`app-2.log`) stays.
 #[must_use]
 pub fn unrotated(path: &str) -> String {
-    let log = RotatedName::parse(path).log;
+    let name = RotatedName::parse(path);
     // logrotate appends its suffix also to a name that its writer has dated: `app-2026-05-01.log.1`.
-    if path.starts_with(&log) {
-        RotatedName::parse(&log).log
+    let path = if path.starts_with(&name.log) {
+        &name.log
     } else {
-        log
+        without_compression(path)
+    };
+    let name = RotatedName::parse(path);
+    if is_instance_number(&name.age) {
+        path.to_owned()
+    } else {
+        name.log
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use qd_logs_entry::internal::decode;
 use qd_logs_entry::{Error, Result};
-use qd_logs_source::{FileId, is_compressed, without_compression};
+use qd_logs_source::{FileId, is_compressed, unrotated};
 use qd_root::files::{self, FileInfo};
 
 use crate::order::Rank;
@@ -152,23 +152,13 @@ fn is_log_file(path: &Path, name: &str) -> std::io::Result<bool> {
 }
 
 pub(crate) fn is_log_name(name: &str) -> bool {
-    stem(name).ends_with(".log") || name.contains(".log.") || is_compressed(name)
+    unrotated(name).ends_with(".log") || name.contains(".log.") || is_compressed(name)
 }
 
 /// Returns whether a file in a directory is a log, by its name or its first 512 bytes.
 pub fn is_log(path: &str, head: &[u8]) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     is_log_name(name) || decode::is_text(&head[..head.len().min(512)])
-}
-
-/// Strips the rotation suffix: returns `app.log` for `app.log.2.gz` and `app.log-20260501.zst`.
-fn stem(name: &str) -> &str {
-    let name = without_compression(name);
-    let bare = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    if bare.len() == name.len() {
-        return name;
-    }
-    bare.strip_suffix(['.', '-']).unwrap_or(name)
 }
 
 impl Directory {
@@ -335,25 +325,5 @@ fn identity(meta: &FileInfo) -> FileId {
     FileId {
         device: meta.device,
         inode: meta.inode,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rotation_is_taken_off_names() {
-        for (name, bare) in [
-            ("app.log", "app.log"),
-            ("app.log.1", "app.log"),
-            ("app.log.12.gz", "app.log"),
-            ("app.log-20260501.zst", "app.log"),
-            ("app.log.gz", "app.log"),
-            ("web2", "web2"),
-            ("2026", "2026"),
-        ] {
-            assert_eq!(stem(name), bare, "{name}");
-        }
     }
 }

@@ -26,7 +26,14 @@ fn rotated_names_are_recognised() {
 
 #[test]
 fn the_number_of_an_instance_is_part_of_the_name() {
-    for name in ["web1.log", "worker-2.log", "worker-481516.log", "logs.1/a.log"] {
+    for name in [
+        "web1.log",
+        "worker-2.log",
+        "worker-481516.log",
+        "logs.1/a.log",
+        "web2",
+        "2026",
+    ] {
         assert_eq!(unrotated(name), name);
     }
 }

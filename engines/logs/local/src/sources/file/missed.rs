@@ -8,11 +8,12 @@ use std::{
 };
 
 use qd_logs_model::PipelineClosed;
+use qd_logs_source::Age;
 
 use super::{
     checkpoint::{Entry, born},
     rotated::{is_copy, siblings},
-    rotated_name::{Age, RotatedName, is_compressed, is_gzip, without_compression},
+    rotated_name::{RotatedName, is_compressed, is_gzip, without_compression},
     server::{Id, Server},
 };
 
@@ -23,11 +24,11 @@ struct Generation {
     id: Id,
     born: Option<i64>,
     modified: i64,
-    age: Age,
+    age: Option<Age>,
 }
 
 impl Generation {
-    fn new(path: PathBuf, meta: &Metadata, age: Age) -> Self {
+    fn new(path: PathBuf, meta: &Metadata, age: Option<Age>) -> Self {
         Self {
             path,
             id: (meta.dev(), meta.ino()),
@@ -122,7 +123,7 @@ impl Server {
 
     fn catch_up(&mut self, log: &Path, files: &[Generation], saved_at: i64) -> Result<(), PipelineClosed> {
         let current = fs::metadata(log).ok();
-        let current = current.map(|meta| Generation::new(log.to_owned(), &meta, Age::Unknown));
+        let current = current.map(|meta| Generation::new(log.to_owned(), &meta, None));
         let mut older = Vec::new();
         for file in files.iter().chain(&current) {
             self.older_files.insert(file.id, older.clone());
