@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use qd_logs_entry::internal::decode;
 use qd_logs_entry::{Error, Result};
+use qd_logs_source::{FileId, is_compressed, unrotated};
 use qd_root::files::{self, FileInfo};
 
-use crate::order::{Rank, is_compressed, without_compression};
+use crate::order::Rank;
 use crate::shared::Shared;
-use crate::store::Identity;
 
 /// The number of files that a view for queries opens from a directory under any limit on open files.
 const MIN_QUERY_FILE_LIMIT: usize = 900;
@@ -31,7 +31,7 @@ const LISTING_PAUSE_FACTOR: u32 = 20;
 pub(crate) struct Directory {
     path: PathBuf,
     /// Files already opened from here, so that a file the user closed is not reopened.
-    seen: HashSet<(PathBuf, Identity)>,
+    seen: HashSet<(PathBuf, FileId)>,
     /// Whether files beyond the limit have been reported.
     has_overflowed: bool,
     /// The directory's modification time at the last listing.
@@ -152,23 +152,13 @@ fn is_log_file(path: &Path, name: &str) -> std::io::Result<bool> {
 }
 
 pub(crate) fn is_log_name(name: &str) -> bool {
-    stem(name).ends_with(".log") || name.contains(".log.") || is_compressed(name)
+    unrotated(name).ends_with(".log") || name.contains(".log.") || is_compressed(name)
 }
 
 /// Returns whether a file in a directory is a log, by its name or its first 512 bytes.
 pub fn is_log(path: &str, head: &[u8]) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     is_log_name(name) || decode::is_text(&head[..head.len().min(512)])
-}
-
-/// Strips the rotation suffix: returns `app.log` for `app.log.2.gz` and `app.log-20260501.zst`.
-fn stem(name: &str) -> &str {
-    let name = without_compression(name);
-    let bare = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    if bare.len() == name.len() {
-        return name;
-    }
-    bare.strip_suffix(['.', '-']).unwrap_or(name)
 }
 
 impl Directory {
@@ -289,7 +279,7 @@ impl Directory {
             .filter(|source| !source.is_replaced.load(Ordering::Relaxed));
         let names: HashSet<PathBuf> = current.filter_map(|source| source.path()).collect();
         let in_place = sources.iter().filter(|source| source.is_in_place());
-        let open: HashSet<Identity> = in_place.map(|source| source.identity()).collect();
+        let open: HashSet<FileId> = in_place.map(|source| source.identity()).collect();
         for path in listing.files {
             let Ok(meta) = files::metadata(&path) else { continue };
             let is_archive = is_compressed(&path.to_string_lossy());
@@ -331,29 +321,9 @@ fn skipped(path: &Path, error: &Error) -> String {
     }
 }
 
-fn identity(meta: &FileInfo) -> Identity {
-    Identity {
+fn identity(meta: &FileInfo) -> FileId {
+    FileId {
         device: meta.device,
         inode: meta.inode,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rotation_is_taken_off_names() {
-        for (name, bare) in [
-            ("app.log", "app.log"),
-            ("app.log.1", "app.log"),
-            ("app.log.12.gz", "app.log"),
-            ("app.log-20260501.zst", "app.log"),
-            ("app.log.gz", "app.log"),
-            ("web2", "web2"),
-            ("2026", "2026"),
-        ] {
-            assert_eq!(stem(name), bare, "{name}");
-        }
     }
 }
