@@ -17,7 +17,7 @@ printf '2024-01-15 10:00:00 INFO winter\n2024-07-15 10:00:00 ERROR summer\n  at 
 echo '2023-07-15 10:00:00 WARN rotated' >app.log.1
 echo 'Jul 15 10:00:00 a cron[1]: packed' | gzip >syslog.2.gz; touch -d 2019-08-01 syslog.2.gz
 printf 'Dec 31 23:00:00 a cron[1]: old\nJan  1 01:00:00 a cron[1]: new\n' >syslog; touch -d 2021-01-02 syslog
-echo '2022-02-02 10:00:00 INFO wide' | iconv -t UTF-16LE >wide
+echo '2022-02-02 10:00:00 INFO wide' | iconv -t UTF-16 >wide
 printf '2022-02-03 10:00:00 INFO caf\351\r\n' >"it's latin.log"
 echo '2022-02-04 10:00:00 INFO hidden' >.hidden.log; : >empty.log
 echo '{"time":"2025-01-01 10:00:00","msg":"a","status":"502","duration":"1.5s"}

@@ -43,7 +43,7 @@ fn numbered(lines: std::ops::RangeInclusive<u32>) -> String {
     String::from_iter(lines.map(|n| format!("2020-01-01T00:{:02}:{:02}Z {} step-{n:03}\n", n / 60, n % 60, level(n))))
 }
 
-fn now() -> qd_core::Timestamp {
+pub(crate) fn now() -> qd_core::Timestamp {
     qd_core::Timestamp(0).after(std::time::UNIX_EPOCH.elapsed().unwrap())
 }
 
@@ -56,7 +56,7 @@ fn open(house: &House, panes: &str) -> Term {
     house.term(&["--layout", layout.to_str().unwrap()], 80, 24)
 }
 
-fn services(house: &House) -> Vec<Value> {
+pub(crate) fn services(house: &House) -> Vec<Value> {
     Vec::from_iter(
         house
             .ok(&["logs", "list", "--json"])

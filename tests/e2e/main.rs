@@ -64,6 +64,7 @@ mod logout;
 mod logs;
 mod logs_cli;
 mod logs_delivery;
+mod logs_encodings;
 mod logs_entries;
 mod logs_errors;
 mod logs_extract;

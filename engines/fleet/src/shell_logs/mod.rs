@@ -45,6 +45,7 @@ struct Position {
     overlap: Vec<u8>,
     /// The first lines, if they may name the fields of the others.
     header: Vec<u8>,
+    is_utf16: bool,
     /// Whether new bytes cannot be read apart from the earlier ones, or are not a log.
     is_static: bool,
 }
@@ -60,6 +61,8 @@ pub(crate) struct Reader {
     /// Whether the connection was lost since the last read.
     is_resuming: bool,
     is_default: bool,
+    /// The value of `--encoding`.
+    encoding: Option<String>,
     units: Vec<String>,
     /// By inode, so that a renamed file is not read again.
     positions: HashMap<u64, Position>,
@@ -154,7 +157,9 @@ impl Reader {
             .warnings
             .extend((since.is_none() && !units.is_empty()).then(|| JOURNAL_WARNING.to_owned()));
         let Timestamp(start) = since.unwrap_or(query.now.before(JOURNAL_PERIOD));
+        let encoding = query.settings.iter().find(|(key, _)| key == "encoding");
         Ok(Self {
+            encoding: encoding.map(|(_, label)| label.clone()),
             patterns: patterns.join(" "),
             directory_checks: paths
                 .iter()
@@ -329,7 +334,10 @@ impl Reader {
                 // The start of a long file is not copied, but only its header shows which columns are secret.
                 if position.offset == 0 && file.size > limit && !is_compressed(&file.path) {
                     let script = format!("head -c {MAX_HEADER_BYTES} <{}", shell_quote(&file.path));
-                    position.header = header(&channel.run(&script, MAX_HEADER_BYTES, SETUP_TIMEOUT).await?);
+                    self.read_head(
+                        &channel.run(&script, MAX_HEADER_BYTES, SETUP_TIMEOUT).await?,
+                        &mut position,
+                    );
                 }
                 let header = position.header.clone();
                 let text = self
@@ -352,6 +360,12 @@ impl Reader {
         Ok(texts)
     }
 
+    /// Stores what the start of a file determines about its later parts.
+    fn read_head(&self, head: &[u8], position: &mut Position) {
+        position.is_utf16 = remote::is_utf16(head, self.encoding.as_deref());
+        position.header = if position.is_utf16 { Vec::new() } else { header(head) };
+    }
+
     /// Returns what follows the position, but at most the last `limit` bytes, and advances it.
     async fn read_file(
         &self,
@@ -364,7 +378,9 @@ impl Reader {
     ) -> Result<Vec<u8>> {
         let (is_archive, is_cut) = (is_compressed(&file.path), file.size - position.offset > limit);
         if is_cut {
-            let part = if is_archive {
+            // Neither can be split into lines without its start.
+            let needs_start = is_archive || position.is_utf16;
+            let part = if needs_start {
                 "nothing".to_owned()
             } else {
                 format!("only the last {}", Bytes(limit))
@@ -372,8 +388,8 @@ impl Reader {
             summary
                 .omissions
                 .push(format!("{}: {part} was read without the collector", file.path));
-            (position.offset, position.overlap, position.is_static) = (file.size - limit, Vec::new(), is_archive);
-            if is_archive {
+            (position.offset, position.overlap, position.is_static) = (file.size - limit, Vec::new(), needs_start);
+            if needs_start {
                 return Ok(Vec::new());
             }
         }
@@ -399,15 +415,14 @@ impl Reader {
             return Ok(Vec::new());
         }
         if from == 0 {
-            position.header = header(&text);
+            self.read_head(&text, position);
             let is_log = file.is_named || remote::is_log(&file.path, &text) || logs::is_text(&text);
             summary
                 .warnings
                 .extend((!is_log).then(|| format!("skipped {}: binary file", file.path)));
-            position.is_static = is_archive || logs::is_utf16(&text) || !is_log;
-            summary.omissions.extend(
-                (follows && logs::is_utf16(&text)).then(|| format!("cannot follow {}: it is UTF-16", file.path)),
-            );
+            position.is_static = is_archive || position.is_utf16 || !is_log;
+            (summary.omissions)
+                .extend((follows && position.is_utf16).then(|| format!("cannot follow {}: it is UTF-16", file.path)));
             if position.is_static {
                 return Ok(if is_log { text } else { Vec::new() });
             }

@@ -1,19 +1,29 @@
-//! Turns chunks of bytes into lines of text: gzip, UTF-16, any line ending, and a console's escape sequences.
+//! Turns chunks of bytes into lines of text: gzip, a byte order mark, any line ending, and a console's escape sequences.
+//!
+//! A console must not block its reader, so chunks are pushed here instead of being read through [`decode::open`].
 
 use std::io::{self, Write};
 
 use flate2::write::MultiGzDecoder;
+use qd_logs_entry::decode::{self, Compression};
 
 /// A longer line is split. A line of the journal's JSON can take several times a message's 8 KiB.
 const MAX_LINE_BYTES: usize = 64 << 10;
-/// The signatures of files that are not text, and the command that reads each.
-const BINARY_FORMATS: [(&[u8], &str); 5] = [
-    (b"\xfd7zXZ", "xzcat"),
-    (b"\x28\xb5\x2f\xfd", "zstdcat"),
-    (b"BZh", "bzcat"),
-    (b"LPKSHHRH", "journalctl -k --file"),
-    (b"\x7fELF", "vmcore-dmesg"),
-];
+
+/// Fails for input that is not text or gzip, and names the command that reads it.
+fn check_format(head: &[u8]) -> io::Result<()> {
+    let command = match decode::compression(head) {
+        Some(Compression::Gzip) => return Ok(()),
+        Some(Compression::Bzip2) => "bzcat",
+        Some(Compression::Xz) => "xzcat",
+        Some(Compression::Zstd) => "zstdcat",
+        None if head.starts_with(b"LPKSHHRH") => "journalctl -k --file",
+        None if head.starts_with(b"\x7fELF") => "vmcore-dmesg",
+        None => return decode::check_supported(head),
+    };
+    let message = format!("unsupported binary format; for a kernel log, try `{command} FILE | qd kernel -`");
+    Err(io::Error::new(io::ErrorKind::InvalidData, message))
+}
 
 pub(super) struct Decoder {
     is_at_start: bool,
@@ -38,12 +48,9 @@ impl Decoder {
     /// Takes the next chunk. Take all lines first, so that the buffer stays small.
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         if std::mem::take(&mut self.is_at_start) {
-            if let Some((_, command)) = BINARY_FORMATS.iter().find(|(magic, _)| bytes.starts_with(magic)) {
-                let message =
-                    format!("unsupported binary format; for a kernel log, try `{command} FILE | qd kernel -`");
-                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-            }
-            self.gzip = bytes.starts_with(b"\x1f\x8b").then(|| MultiGzDecoder::new(Vec::new()));
+            check_format(bytes)?;
+            let is_gzip = decode::compression(bytes) == Some(Compression::Gzip);
+            self.gzip = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
         }
         let Some(gzip) = &mut self.gzip else {
             self.append(bytes);

@@ -1,10 +1,17 @@
 //! Turns stored bytes into lines of text: decompression, encodings and line ends.
+//!
+//! A byte order mark decides the encoding, and then the user's choice. Everything else is UTF-8 with replacement
+//! characters. Nothing is guessed: readers report what [`invalid_bytes`] and [`has_interleaved_nuls`] find.
+
+mod check;
 
 use std::borrow::Cow;
 use std::io::{self, BufReader, Read};
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
+
+pub use check::{InvalidBytes, has_interleaved_nuls, invalid_bytes};
 
 /// The number of bytes by which input is recognised.
 pub const HEAD_BYTES: usize = 64 << 10;
@@ -17,15 +24,21 @@ const MAX_LAYERS: usize = 4;
 
 type Input = Box<dyn Read + Send>;
 
+/// A format that [`open`] decompresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Compression {
+pub enum Compression {
+    /// bzip2.
     Bzip2,
+    /// gzip.
     Gzip,
+    /// xz.
     Xz,
+    /// Zstandard.
     Zstd,
 }
 
-fn compression(head: &[u8]) -> Option<Compression> {
+/// Returns the compression of input that starts with `head`.
+pub fn compression(head: &[u8]) -> Option<Compression> {
     match head {
         [0x1f, 0x8b, ..] => Some(Compression::Gzip),
         // pzstd starts with a skippable frame.
@@ -39,7 +52,7 @@ fn compression(head: &[u8]) -> Option<Compression> {
 }
 
 /// Fails for input that is recognisably not a text log.
-fn check_supported(head: &[u8]) -> io::Result<()> {
+pub fn check_supported(head: &[u8]) -> io::Result<()> {
     let (kind, remedy) = match head {
         [b'P', b'K', 3, 4, ..] => ("a zip archive", "unpack it first"),
         [b'7', b'z', 0xbc, 0xaf, ..] => ("a 7z archive", "unpack it first"),
@@ -79,18 +92,28 @@ fn check_supported(head: &[u8]) -> io::Result<()> {
     ))
 }
 
-/// Returns the encoding of input that must be converted before it can be split into lines.
-fn encoding(head: &[u8], chosen: Option<&'static Encoding>) -> Option<&'static Encoding> {
-    let found = Encoding::for_bom(head)
-        .map(|(encoding, _)| encoding)
-        .or(chosen)
-        .or(match *head {
-            // Without a byte order mark, Latin text has a zero in every other byte.
-            [1..=255, 0, 1..=255, 0, 1..=255, 0, ..] => Some(UTF_16LE),
-            [0, 1..=255, 0, 1..=255, 0, 1..=255, ..] => Some(UTF_16BE),
-            _ => None,
-        });
-    found.filter(|encoding| *encoding != UTF_8)
+/// Returns whether an encoding is UTF-16, whose bytes cannot be split at line feeds.
+pub fn is_utf16(encoding: &'static Encoding) -> bool {
+    encoding == UTF_16LE || encoding == UTF_16BE
+}
+
+/// Returns the encoding of text that starts with `head`, unless that is UTF-8.
+///
+/// Fails if UTF-16 was chosen for other text. Nearly any bytes are valid UTF-16, so no later check would notice.
+pub fn encoding(head: &[u8], chosen: Option<&'static Encoding>) -> io::Result<Option<&'static Encoding>> {
+    let marked = Encoding::for_bom(head).map(|(encoding, _)| encoding);
+    if let Some(chosen) = chosen.filter(|chosen| marked.is_none() && is_utf16(chosen)) {
+        // A log has at least line ends in ASCII.
+        let has_ascii = chosen
+            .decode_without_bom_handling(head)
+            .0
+            .contains(|c: char| c.is_ascii());
+        if !has_ascii && head.contains(&b'\n') {
+            let message = format!("the text is not {}: set another encoding (--encoding)", chosen.name());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+    }
+    Ok(marked.or(chosen).filter(|encoding| *encoding != UTF_8))
 }
 
 /// Whether lines end with a carriage return alone.
@@ -102,7 +125,7 @@ fn has_bare_returns(head: &[u8]) -> bool {
 /// Whether a file that starts with `head` must be read through [`open`].
 pub fn is_needed(head: &[u8], chosen: Option<&'static Encoding>) -> io::Result<bool> {
     check_supported(head)?;
-    Ok(compression(head).is_some() || encoding(head, chosen).is_some() || has_bare_returns(head))
+    Ok(compression(head).is_some() || encoding(head, chosen)?.is_some() || has_bare_returns(head))
 }
 
 /// Whether a file that starts with `head` may be a log, whatever its name.
@@ -112,7 +135,10 @@ pub fn is_text(head: &[u8]) -> bool {
     let (lines, rest) = text.split_at(memchr(0, text).unwrap_or(text.len()));
     // A hole may follow the first lines.
     let is_hole = lines.ends_with(b"\n") && rest.starts_with(&[0; qd_os::sparse::MIN_HOLE_BYTES]);
-    compression(head).is_some() || encoding(head, None).is_some() || !lines.is_empty() && (rest.is_empty() || is_hole)
+    let is_plain = !lines.is_empty() && (rest.is_empty() || is_hole);
+    // UTF-16 without a mark is opened too, so that it is decoded as configured, or else reported.
+    let is_wide = Encoding::for_bom(head).is_some_and(|(marked, _)| is_utf16(marked)) || has_interleaved_nuls(head);
+    is_plain || is_wide || compression(head).is_some()
 }
 
 /// Returns the first bytes of a stream, and the whole stream. It waits only for as much as a signature or one line needs.
@@ -130,8 +156,33 @@ fn peek(mut input: Input) -> io::Result<(Vec<u8>, Input)> {
     Ok((head.clone(), Box::new(io::Cursor::new(head).chain(input))))
 }
 
-/// Returns a reader of the text in `input`, with a line feed after each line.
-pub fn open(input: Input, chosen: Option<&'static Encoding>) -> io::Result<Input> {
+/// A reader of text with a line feed after each line. Only invalid bytes of UTF-8 are passed on unreplaced.
+pub struct TextReader {
+    input: Input,
+    encoding: Option<&'static Encoding>,
+}
+
+impl TextReader {
+    /// Returns the encoding from which the text is converted, if it is.
+    pub fn encoding(&self) -> Option<&'static Encoding> {
+        self.encoding
+    }
+}
+
+impl std::fmt::Debug for TextReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("TextReader").field(&self.encoding).finish()
+    }
+}
+
+impl Read for TextReader {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.input.read(buf)
+    }
+}
+
+/// Decompresses input, and converts its encoding and line ends.
+pub fn open(input: Input, chosen: Option<&'static Encoding>) -> io::Result<TextReader> {
     let (mut head, mut input) = peek(input)?;
     for _ in 0..MAX_LAYERS {
         let Some(kind) = compression(&head) else { break };
@@ -147,18 +198,18 @@ pub fn open(input: Input, chosen: Option<&'static Encoding>) -> io::Result<Input
         return Err(io::Error::other(format!("compressed more than {MAX_LAYERS} times")));
     }
     check_supported(&head)?;
-    if let Some(encoding) = encoding(&head, chosen) {
+    let encoding = encoding(&head, chosen)?;
+    if encoding.is_some() {
         let mut builder = encoding_rs_io::DecodeReaderBytesBuilder::new();
-        (head, input) = peek(Box::new(builder.encoding(Some(encoding)).strip_bom(true).build(input)))?;
+        (head, input) = peek(Box::new(builder.encoding(encoding).strip_bom(true).build(input)))?;
     }
-    Ok(if has_bare_returns(&head) {
-        Box::new(BareReturns {
+    if has_bare_returns(&head) {
+        input = Box::new(BareReturns {
             input,
             after_return: false,
-        })
-    } else {
-        input
-    })
+        });
+    }
+    Ok(TextReader { input, encoding })
 }
 
 /// A reader that turns CR and CR LF into LF.
@@ -185,33 +236,9 @@ impl Read for BareReturns {
     }
 }
 
-/// Whether bytes that are not UTF-8 look like text in an older encoding, and not like damage or binary data.
-fn is_legacy_text(bytes: &[u8]) -> bool {
-    let has_utf8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
-    let has_controls = bytes
-        .iter()
-        .any(|c| c.is_ascii_control() && !matches!(c, b'\t' | b'\r' | b'\n' | 0x1b));
-    !has_utf8 && !has_controls
-}
-
-/// Returns a line as text. One that is not UTF-8 is read as Windows-1252, which includes Latin-1, if it looks like text, and
-/// else with replacement characters.
+/// Returns a line of UTF-8 as text, with replacement characters for its invalid bytes.
 #[inline]
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) if is_legacy_text(bytes) => WINDOWS_1252.decode_without_bom_handling(bytes).0,
-        Err(_) => String::from_utf8_lossy(bytes),
-    }
-}
-
-/// Returns a warning if lines are text in an encoding that has to be guessed.
-pub(crate) fn legacy_warning<'a>(mut lines: impl Iterator<Item = &'a [u8]>) -> Option<String> {
-    // A line that was cut may end within a character.
-    let is_invalid = |line: &[u8]| std::str::from_utf8(line).is_err_and(|error| error.error_len().is_some());
-    let warning =
-        "lines that are not valid UTF-8 are read as Windows-1252: set the encoding (--encoding) if that is wrong";
-    lines
-        .any(|line| is_invalid(line) && !line.contains(&0))
-        .then(|| warning.to_owned())
+    // `from_utf8_lossy` alone is several times slower on valid text.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }

@@ -2,6 +2,7 @@
 //! [`crate::Scanner`].
 
 use crate::Entry;
+pub use crate::decode;
 pub use crate::entry::fields::is_time_or_level;
 pub use crate::entry::{EntryParts, parse_line};
 pub use crate::format::journald::stated_level;
@@ -17,11 +18,6 @@ pub use crate::resolve::Resolver;
 pub use crate::rules::source_settings;
 pub use crate::settings::SourceSettings;
 pub use crate::stamp::{Missing, NONE, SECOND};
-
-/// Decompression, encodings and line ends.
-pub mod decode {
-    pub use crate::decode::{HEAD_BYTES, is_needed, is_text, open, text};
-}
 
 /// Exports, and other JSON that is not one record a line.
 pub mod records {

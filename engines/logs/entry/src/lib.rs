@@ -13,7 +13,7 @@
 //! assert_eq!(levels, [Some(Severity::Error)]);
 //! ```
 
-mod decode;
+pub mod decode;
 mod entry;
 mod error;
 mod format;

@@ -20,12 +20,19 @@ pub struct ParserConfig {
 }
 
 impl ParserConfig {
-    /// Does the same as [`Scanner::new`], with the settings for the source `name` apart from its encoding.
+    /// Does the same as [`Scanner::new`], with the settings for the source `name`. The caller converts the text
+    /// from its [`ParserConfig::encoding`].
     ///
     /// Fails if a rule names an unknown format.
     pub fn scanner(&self, name: &Path, sample: &[u8], modified: Timestamp) -> Result<Scanner> {
         let settings = source_settings(&self.formats, &self.rules, &TimeZone::system(), name)?;
         Ok(Scanner::with_settings(settings, sample, modified))
+    }
+
+    /// Returns the encoding that the rules give to the source `name`. A byte order mark overrides it.
+    pub fn encoding(&self, name: &Path) -> Option<&'static Encoding> {
+        let mut rules = self.rules.iter().rev();
+        rules.find_map(|rule| rule.encoding.filter(|_| rule.applies_to(name)))
     }
 }
 

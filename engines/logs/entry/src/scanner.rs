@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
-use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,16 +85,6 @@ impl Scanner {
     /// Looks for a table's header in the first lines of the log, which the sample may have lacked.
     pub fn find_secret_columns(&mut self, head: &[u8]) {
         self.table = Table::detect(head);
-    }
-
-    /// Returns whether a file that starts with `head` needs [`Scanner::decode`]. Fails for an unsupported format.
-    pub fn needs_decoding(head: &[u8]) -> io::Result<bool> {
-        crate::decode::is_needed(head, None)
-    }
-
-    /// Decompresses a file, and converts its encoding and line ends to those that [`Scanner::scan`] reads.
-    pub fn decode(input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
-        crate::decode::open(input, None)
     }
 
     /// Returns whether the sample was CSV or TSV with a header.

@@ -93,6 +93,13 @@ impl Lines {
     pub(crate) fn read(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<Lines> {
         let start = block * BLOCK;
         let split = Split::read(store, start..start + BLOCK, len)?;
+        // The bytes of a spool were counted as they were unpacked.
+        if store.spill.is_none() {
+            store.decoding.check_block(block, split.whole_lines(), len);
+        }
+        if split.has_nuls {
+            store.decoding.check_nuls(&split.data);
+        }
         let (carry, continued_from) = (reader.entry.time, reader.entry.start());
         let first = split
             .lines

@@ -114,7 +114,7 @@ fn in_text(row: &Row, spans: Vec<Span>) -> Vec<Span> {
     }
     let text = row.text();
     let starts = Vec::from_iter(text.char_indices().map(|(start, _)| start).chain([text.len()]));
-    // Windows-1252 has one character for each byte. In binary data, the positions are lost.
+    // The positions are known only if each character stands for one byte.
     let is_aligned = starts.len() == row.bytes.len() + 1;
     let convert = |span: Span| {
         if is_aligned {

@@ -55,6 +55,7 @@ mod block;
 mod compat;
 mod context_secrets;
 mod copy;
+mod decoding;
 mod directory;
 mod encode;
 mod entry_counts;

@@ -6,6 +6,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use memchr::{memchr, memmem};
 use qd_logs_entry::Format;
 use qd_logs_entry::internal::{columns, decode};
 use qd_redact::{MARKER, Redactor};
@@ -16,6 +17,8 @@ use crate::view::View;
 
 /// The number of bytes before a range that are scanned with it. A private key fits, with a prefix in each line.
 const CONTEXT_BYTES: u64 = 16 << 10;
+/// A NUL in a string of JSON, as in Docker's log of a program that writes UTF-16.
+const ESCAPED_NUL: &str = r"\u0000";
 
 impl View {
     /// Redacts the files and streams that are added from now on, before their lines are parsed or filtered.
@@ -105,7 +108,32 @@ fn split_columns(format: &Format, text: &mut [u8], line: Range<usize>, parts: &m
     add(start..line.end, false);
 }
 
-/// Replaces the secrets in a split of `store`.
+/// Returns whether a text has interleaved NULs, also in a string of JSON.
+fn is_unredactable(text: &[u8]) -> bool {
+    let has_escaped_nuls = || {
+        memmem::find(text, ESCAPED_NUL.as_bytes()).is_some()
+            && decode::has_interleaved_nuls(decode::text(text).replace(ESCAPED_NUL, "\0").as_bytes())
+    };
+    decode::has_interleaved_nuls(text) || has_escaped_nuls()
+}
+
+/// Removes the lines that contain a NUL, and returns whether there were any. Their bytes become a hole, since formats
+/// and searches also read the bytes between lines.
+fn remove_lines_with_nuls(split: &mut Split) -> bool {
+    let escaped = memmem::Finder::new(ESCAPED_NUL);
+    let has_nul = |line: &[u8]| memchr(0, line).is_some() || escaped.find(line).is_some();
+    let visible = visible_lines(split);
+    let count = split.lines.len();
+    (split.lines).retain(|line| !has_nul(&split.data[line.start as usize..line.end as usize]));
+    for range in visible {
+        if has_nul(&split.data[range.clone()]) {
+            split.data[range].fill(0);
+        }
+    }
+    split.lines.len() < count
+}
+
+/// Replaces the secrets in a split of `store`. Text with interleaved NULs, in which no secret would be found, is left out.
 pub(crate) fn redact(split: &mut Split, store: &Store, redactor: &Redactor) -> io::Result<()> {
     if split.lines.is_empty() {
         return Ok(());
@@ -114,6 +142,13 @@ pub(crate) fn redact(split: &mut Split, store: &Store, redactor: &Redactor) -> i
     let mut text = vec![0; context];
     store.read_at(&mut text, split.offset - context as u64)?;
     text.extend_from_slice(&split.data);
+    if is_unredactable(&text) {
+        if remove_lines_with_nuls(split) {
+            store.decoding.record_unredactable_lines();
+        }
+        text[context..].copy_from_slice(&split.data);
+        split.has_nuls = false;
+    }
     let mut parts = Vec::new();
     let column_format = store.column_format.load();
     for line in visible_lines(split) {

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use encoding_rs::Encoding;
+use qd_logs_entry::decode;
+
 pub use crate::directory::is_log;
 pub use crate::journal::{journal_omission, journal_text};
 pub use crate::origin::{HostZone, denied_directories_script, modified_script, parent_patterns, parse_modified};
@@ -10,6 +13,12 @@ use crate::{Identity, Tail, View, order, rotation};
 /// Returns whether `path` has the name of a rotated copy of `log`.
 pub fn is_rotation_of(path: &Path, log: &Path) -> bool {
     order::is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy())
+}
+
+/// Returns whether a file that starts with `head` is read as UTF-16. `label` names the encoding that the user chose.
+pub fn is_utf16(head: &[u8], label: Option<&str>) -> bool {
+    let chosen = label.and_then(|label| Encoding::for_label(label.as_bytes()));
+    decode::encoding(head, chosen).is_ok_and(|encoding| encoding.is_some_and(decode::is_utf16))
 }
 
 /// Returns the first bytes of a file's unpacked text, to compare with [`TailPosition::head`].

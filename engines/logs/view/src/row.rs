@@ -94,7 +94,7 @@ impl Row {
         &self.bytes
     }
 
-    /// Returns the line as text. One that is not UTF-8 is read as Windows-1252, or with replacement characters if it is binary.
+    /// Returns the line as text, with replacement characters for bytes that are not UTF-8.
     pub fn text(&self) -> Cow<'_, str> {
         decode::text(&self.bytes)
     }

@@ -601,6 +601,11 @@ impl Shared {
             }
             let profile = index.profile.clone().unwrap_or_else(Profile::plain);
             let (mut omissions, mut warnings) = (source.omissions(&index), profile.warnings.clone());
+            match source.decoding_fault() {
+                Some(fault) if fault.is_omission() => omissions.push(fault.to_string()),
+                Some(fault) => warnings.push(fault.to_string()),
+                None => {}
+            }
             if let Some(program) = program {
                 omissions.extend(program.omission.lock().clone());
                 omissions.extend_from_slice(&program.reported_omissions.lock());

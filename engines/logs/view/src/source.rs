@@ -410,6 +410,7 @@ impl Source {
         let may_be_rewritten = store.spill.is_none() && (status.len > old || is_modified);
         if status.len < old || (may_be_rewritten && work.is_rewritten(store)) {
             store.holes.replace(Arc::default(), 0);
+            store.decoding.clear();
             status.len = store.status().len;
             self.note(format!(
                 "file was truncated from {} to {} bytes; reading from the start",

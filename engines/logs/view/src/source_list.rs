@@ -40,6 +40,7 @@ impl Shared {
     /// Returns the options for a store that unwraps no records.
     pub(crate) fn unpack_options(self: &Arc<Self>, encoding: Option<&'static Encoding>) -> UnpackOptions<'_> {
         let view = Arc::downgrade(self);
+        let publisher = Arc::downgrade(self);
         UnpackOptions {
             directory: &self.options.spill_dir,
             limit: self.options.spill_limit,
@@ -47,6 +48,7 @@ impl Shared {
             records: None,
             may_follow: !self.is_for_queries,
             redactor: self.redactor.get().cloned(),
+            fault_changed: Arc::new(move || publisher.upgrade().iter().for_each(|view| view.changed())),
             grown: Arc::new(move || {
                 if let Some(view) = view.upgrade() {
                     view.notify_growth();

@@ -26,6 +26,8 @@ pub(crate) struct Split {
     pub lines: Vec<RawLine>,
     /// Converts an index into `data` to a distance from `offset`. They differ after a redacted line.
     pub shifts: OffsetMap,
+    /// Whether a line contains a NUL that is not part of a hole.
+    pub has_nuls: bool,
 }
 
 /// A line, as indices into [`Split::data`].
@@ -39,15 +41,18 @@ pub(crate) struct RawLine {
     pub is_cut: bool,
 }
 
-/// Returns the end of the line at `from` and the start of the next.
+/// Returns the end of the line at `from` and the start of the next. Sets `has_nuls` if it contains one.
 #[inline]
-fn line_end(data: &[u8], mut from: usize) -> Option<(usize, usize)> {
+fn line_end(data: &[u8], mut from: usize, has_nuls: &mut bool) -> Option<(usize, usize)> {
     loop {
         let end = from + memchr2(b'\n', 0, &data[from..])?;
         match data[end..].iter().take_while(|c| **c == 0).count() {
             0 => return Some((end, end + 1)),
             nuls @ HOLE.. => return Some((end, end + nuls)),
-            nuls => from = end + nuls,
+            nuls => {
+                from = end + nuls;
+                *has_nuls = true;
+            }
         }
     }
 }
@@ -70,6 +75,7 @@ impl Split {
             offset,
             lines: Vec::with_capacity(512),
             shifts: OffsetMap::default(),
+            has_nuls: false,
         };
         let (first, stop) = (
             (range.start - offset) as usize,
@@ -80,7 +86,7 @@ impl Split {
         let mut start = if has_mark { BYTE_ORDER_MARK.len() } else { 0 };
         while start < stop.min(split.data.len()) {
             let available = split.data.len();
-            let found = line_end(&split.data, start);
+            let found = line_end(&split.data, start, &mut split.has_nuls);
             let needs_more =
                 found.is_none_or(|(end, _)| end + LOOKAHEAD > available) && available - start <= MAX_LINE + LOOKAHEAD;
             if start >= first && has_more && needs_more {
@@ -103,6 +109,14 @@ impl Split {
             start = next;
         }
         Ok(split)
+    }
+
+    /// Returns the bytes from its first line to the end of its last, with the line ends.
+    pub(crate) fn whole_lines(&self) -> &[u8] {
+        match (self.lines.first(), self.lines.last()) {
+            (Some(first), Some(last)) => &self.data[first.start as usize..last.next as usize],
+            _ => &[],
+        }
     }
 
     /// Returns the offset of a line in the store.

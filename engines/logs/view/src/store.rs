@@ -19,6 +19,7 @@ use qd_logs_entry::internal::{SourceSettings, decode};
 use qd_logs_entry::{Error, Result};
 use qd_redact::Redactor;
 
+use crate::decoding::{CheckedReader, DecodingState, FaultCallback};
 use crate::growing::{GrowingInput, RotatingFile};
 use crate::holes::Holes;
 use crate::spool::Spool;
@@ -73,6 +74,7 @@ pub(crate) struct Store {
     len: AtomicU64,
     pub holes: Holes,
     pub spill: Option<Spill>,
+    pub decoding: Arc<DecodingState>,
     /// The rules by which its lines are redacted as they are split.
     pub redactor: Option<Redactor>,
     /// The format whose columns are redacted by their names. It is detected in the original bytes.
@@ -111,6 +113,7 @@ pub(crate) struct UnpackOptions<'a> {
     /// Whether the growth of a file is wanted.
     pub may_follow: bool,
     pub grown: GrowthCallback,
+    pub fault_changed: FaultCallback,
     pub redactor: Option<Redactor>,
 }
 
@@ -119,6 +122,8 @@ struct Input {
     reader: Box<dyn Read + Send>,
     /// Whether more may come after their end.
     is_followed: bool,
+    /// The state in which their faults are counted already, if they come from another spool.
+    decoding: Option<Arc<DecodingState>>,
 }
 
 impl Input {
@@ -126,8 +131,26 @@ impl Input {
         Input {
             reader: Box::new(reader),
             is_followed: false,
+            decoding: None,
         }
     }
+
+    fn followed(path: &Path, file: File) -> Input {
+        let path = path.to_owned();
+        Input {
+            reader: Box::new(RotatingFile { path, file }),
+            is_followed: true,
+            decoding: None,
+        }
+    }
+}
+
+/// Returns whether a file is an ordinary log in another encoding than UTF-8, to which its writer may append lines.
+fn is_converted_log(head: &[u8], unpacking: &UnpackOptions<'_>) -> bool {
+    let (None, Ok(Some(encoding))) = (decode::compression(head), decode::encoding(head, unpacking.encoding)) else {
+        return false;
+    };
+    unpacking.records.is_none() || !records::is_needed(encoding.decode(head).0.as_bytes())
 }
 
 /// Returns whether an export consists of lines, to which its writer may append more.
@@ -150,7 +173,7 @@ fn modified(meta: &std::fs::Metadata) -> i64 {
 
 impl Store {
     /// Opens a file, in place if it is uncompressed text with line feeds.
-    pub(crate) fn open(path: &Path, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
+    pub(crate) fn open(path: &Path, mut unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
         let file = qd_root::files::open(path).map_err(io_error(path))?;
         let meta = file.metadata().map_err(io_error(path))?;
         if !meta.is_file() {
@@ -172,15 +195,18 @@ impl Store {
         // Files in /proc and /sys have contents, but no length.
         let has_no_length = got > 0 && file.metadata().is_ok_and(|meta| meta.len() == 0);
         if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
-            return Store::unpack(path, Input::once(file), identity, modified(&meta), unpacking);
+            let input = if unpacking.may_follow && !has_no_length && is_converted_log(&head[..got], &unpacking) {
+                // Looking for an export again would wait for more input.
+                unpacking.records = None;
+                Input::followed(path, file)
+            } else {
+                Input::once(file)
+            };
+            return Store::unpack(path, input, identity, modified(&meta), unpacking);
         }
         if unpacking.records.is_some() && records::is_needed(&head[..got]) {
             let input = if unpacking.may_follow && is_appendable(&file, &head[..got], meta.len()) {
-                let path = path.to_owned();
-                Input {
-                    reader: Box::new(RotatingFile { path, file }),
-                    is_followed: true,
-                }
+                Input::followed(path, file)
             } else {
                 Input::once(file)
             };
@@ -197,6 +223,7 @@ impl Store {
             origin: Default::default(),
             modified: AtomicI64::new(modified(&meta)),
             spill: None,
+            decoding: DecodingState::new(unpacking.fault_changed),
             redactor: unpacking.redactor,
             column_format: Default::default(),
             secret_context: Default::default(),
@@ -213,6 +240,7 @@ impl Store {
         let input = Input {
             reader,
             is_followed: unpacking.may_follow && self.is_followed(),
+            decoding: self.spill.is_some().then(|| Arc::clone(&self.decoding)),
         };
         let modified = self.modified.load(Ordering::Relaxed);
         let store = Store::unpack(&self.path, input, self.identity, modified, unpacking)?;
@@ -235,6 +263,7 @@ impl Store {
             encoding,
             records,
             grown,
+            fault_changed,
             redactor,
             ..
         } = unpacking;
@@ -249,6 +278,8 @@ impl Store {
                 is_complete: Arc::downgrade(&spill.done),
             });
         }
+        let is_unchecked = input.decoding.is_none();
+        let decoding = input.decoding.unwrap_or_else(|| DecodingState::new(fault_changed));
         let writer = Arc::new(Spool::new(directory));
         let store = Arc::new(Store {
             path: path.to_owned(),
@@ -260,6 +291,7 @@ impl Store {
             len: AtomicU64::new(0),
             holes: Holes::default(),
             spill: Some(spill),
+            decoding: Arc::clone(&decoding),
             redactor,
             column_format: Default::default(),
             secret_context: Default::default(),
@@ -273,7 +305,7 @@ impl Store {
             failure: None,
         };
         let run = move || {
-            let note = output.copy(reader, encoding, records);
+            let note = output.copy(reader, encoding, records, is_unchecked.then_some(decoding));
             update_spill(&output.store, |spill| {
                 if note.is_some() {
                     *spill.note.lock() = note;
@@ -414,12 +446,19 @@ pub(crate) fn backlog_limit(limit: u64) -> u64 {
 }
 
 /// Copies a pipe as lines of text: decompressed, decoded, and with the records of an export unwrapped. Returns a
-/// description of any damaged records.
+/// description of any damaged records, or of the invalid bytes that the conversion has replaced.
 pub fn copy_as_lines(input: Box<dyn Read + Send>, output: &mut dyn Write) -> io::Result<Option<String>> {
     let damage = Mutex::new(None);
     let report = |text| *damage.lock() = Some(text);
-    RecordReader::new(decode::open(input, None)?).copy(SourceSettings::default(), output, &report)?;
-    Ok(damage.into_inner())
+    let decoding = DecodingState::new(Arc::new(|| {}));
+    let text = decode::open(input, None)?;
+    let is_converted = text.encoding().is_some();
+    let reader = RecordReader::new(CheckedReader::new(text, Arc::clone(&decoding)));
+    // Otherwise the copy has the invalid bytes, and its reader reports them.
+    let replaces_bytes = is_converted || reader.is_export();
+    reader.copy(SourceSettings::default(), output, &report)?;
+    let fault = decoding.fault(0).filter(|_| replaces_bytes);
+    Ok(damage.into_inner().or(fault.map(|fault| fault.to_string())))
 }
 
 fn update_spill(store: &Weak<Store>, update: impl FnOnce(&Spill)) {
@@ -440,12 +479,14 @@ struct SpoolWriter {
 }
 
 impl SpoolWriter {
-    /// Decodes, unwraps and copies the input. Returns the reason if it stopped early.
+    /// Decodes, unwraps and copies the input, and counts its invalid bytes in `decoding`. Returns the reason if it
+    /// stopped early.
     fn copy(
         &mut self,
         input: Box<dyn Read + Send>,
         encoding: Option<&'static Encoding>,
         records: Option<SourceSettings>,
+        decoding: Option<Arc<DecodingState>>,
     ) -> Option<String> {
         let text = match decode::open(input, encoding) {
             Ok(text) => text,
@@ -453,6 +494,10 @@ impl SpoolWriter {
                 return Some("input is truncated; nothing can be read".to_owned());
             }
             Err(error) => return Some(format!("cannot read input: {error}")),
+        };
+        let text: Box<dyn Read> = match decoding {
+            Some(decoding) => Box::new(CheckedReader::new(text, decoding)),
+            None => Box::new(text),
         };
         let reader = if records.is_some() {
             RecordReader::new(text)

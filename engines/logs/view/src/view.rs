@@ -30,7 +30,7 @@ pub struct Options {
     pub formats: Vec<Format>,
     /// Settings for some or all sources. Of those that apply to a source, later ones win.
     pub rules: Vec<SourceRule>,
-    /// The directory for the unnamed temporary files that hold compressed, UTF-16 and piped input.
+    /// The directory for the unnamed temporary files that hold compressed, converted and piped input.
     pub spill_dir: PathBuf,
     /// The maximum size of one such file in bytes. In a view from [`View::new`], a stream drops its oldest lines to fit.
     pub spill_limit: u64,
@@ -82,7 +82,7 @@ pub struct SourceState {
     pub ended: Option<String>,
     /// Messages about truncation, corruption and limits, and the program's stderr.
     pub notes: Vec<String>,
-    /// The notes that describe unread parts.
+    /// The notes that describe unread or unreadable parts.
     pub omissions: Vec<String>,
     /// The notes that describe guesses, such as the order of day and month.
     pub warnings: Vec<String>,

@@ -5,6 +5,7 @@ use std::{
     sync::{LazyLock, OnceLock},
 };
 
+use encoding_rs::Encoding;
 use qd_catalog::{StickyDirectories, find_untrusted_part};
 use qd_core::Timestamp;
 use qd_logs_entry::{ParserConfig, Scanner};
@@ -53,6 +54,11 @@ pub fn check_formats_file(path: &Path) -> Result<(), FormatsError> {
 pub fn formats_notice() -> Option<String> {
     let error = LOADED.as_ref().err()?;
     Some(format!("The log formats of the configuration are not used: {error}."))
+}
+
+/// Returns the encoding that the user has set for the log at `path`.
+pub(crate) fn encoding(path: &str) -> Option<&'static Encoding> {
+    LOADED.as_ref().ok()?.encoding(Path::new(path))
 }
 
 /// Creates a scanner for the log at `path`. Unless the user has set its format, that is detected in `sample`.

@@ -186,10 +186,12 @@ impl<'a> LogReader<'a> {
             // It is empty, or was rotated.
             Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::NotFound) => Vec::new(),
             Err(error) => {
-                let mut gap = Coverage::hidden(
-                    "logs",
-                    text!("Cannot read {}: {}", &file.label, error.kind().to_string()),
-                );
+                let cause = match error.kind() {
+                    // Its message names the setting that makes the text readable.
+                    io::ErrorKind::InvalidData => error.to_string(),
+                    kind => kind.to_string(),
+                };
+                let mut gap = Coverage::hidden("logs", text!("Cannot read {}: {}", &file.label, cause));
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     gap = gap.with_remedy(qd_root::remedy(qd_root::Capability::DacOverride));
                 }

@@ -234,7 +234,7 @@ pub(super) struct ReadingArgs {
     /// Order of dates such as 03/04/26: dmy, mdy or ymd (default: detected)
     #[arg(long, value_name = "ORDER")]
     date_order: Option<String>,
-    /// Encoding of the files, such as windows-1251 or shift_jis (default: UTF-8 or UTF-16)
+    /// Encoding of the files, such as windows-1252, shift_jis or utf-16le; a byte order mark wins (default: UTF-8)
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// Format as in qd logs query, except for those of the configuration (default: detected)

@@ -38,7 +38,7 @@ pub(crate) struct ReadingArgs {
     /// Order of dates such as 03/04/26: dmy, mdy or ymd (default: detected)
     #[arg(long, value_name = "ORDER")]
     date_order: Option<String>,
-    /// Encoding of the files, such as windows-1251 or shift_jis (default: UTF-8 or UTF-16)
+    /// Encoding of the files, such as windows-1252, shift_jis or utf-16le; a byte order mark wins (default: UTF-8)
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// A regex with named groups, nginx's log_format, Apache's LogFormat, a format from the configuration, `csv`, or

@@ -1,6 +1,7 @@
 //! Opens and filters the logs of a command, and reports what could not be read.
 
 use std::{
+    cell::Cell,
     collections::HashSet,
     io::{self, Read},
     path::Path,
@@ -165,6 +166,7 @@ pub(super) struct Input<'a> {
     args: &'a InputArgs,
     audits: Vec<(FilterKind, Arc<AuditedFilter>)>,
     reported: HashSet<String>,
+    is_result_empty: Cell<bool>,
 }
 
 impl<'a> Input<'a> {
@@ -257,6 +259,7 @@ impl<'a> Input<'a> {
             args,
             audits,
             reported: HashSet::new(),
+            is_result_empty: Cell::new(false),
         })
     }
 
@@ -269,6 +272,7 @@ impl<'a> Input<'a> {
 
     /// Prints what each term matches alone. Call it if the result is empty.
     pub(super) fn explain_empty(&self) {
+        self.is_result_empty.set(true);
         // A mistake explains more, and `finish` reports it, as it does an unreadable input.
         if self.filter_mistake().is_none()
             && let Ok(counts) = self.view.count_terms(&now()).and_then(Job::wait)
@@ -328,6 +332,11 @@ impl<'a> Input<'a> {
         warning: Option<String>,
         omission: Option<String>,
     ) -> Result<(), Failure> {
+        let terms = self.args.filter.iter().chain(&self.args.grep);
+        let omission = omission.or(self
+            .view
+            .undecoded_matches(terms)
+            .filter(|_| self.is_result_empty.get()));
         self.report(
             self.problems(needs_times)
                 .into_iter()

@@ -116,7 +116,7 @@ impl Follower {
         {
             summary
                 .omissions
-                .push(format!("cannot follow {}: it is compressed or UTF-16", source.name));
+                .push(format!("cannot follow {}: it is compressed or not UTF-8", source.name));
         }
         let mut seen = SeenFiles::default();
         seen.update(&all.files, Instant::now());
@@ -221,6 +221,8 @@ impl Follower {
         for source in &self.view.snapshot().sources {
             let texts = source.omissions.iter().chain(&source.ended);
             all.extend(texts.map(|text| (format!("{}: {text}", source.name), NoticeKind::Omission)));
+            let warnings = source.warnings.iter();
+            all.extend(warnings.map(|text| (format!("{}: {text}", source.name), NoticeKind::Warning)));
         }
         all
     }

@@ -27,7 +27,7 @@ pub use resume::gap_note;
 use sources::Sources;
 pub use sources::{
     DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, ROTATED_SUFFIX, SUDO_NOTE,
-    is_compressed, is_text, is_utf16, report_denied,
+    is_compressed, is_text, report_denied,
 };
 
 use crate::protocol::{LogGroup, LogOutput, LogQuery, LogSummary, MAX_TEXT_BYTES, Message, clip};
@@ -302,6 +302,7 @@ fn send_results(
     }
     if summary.matched == 0 && !query.follows {
         summary.explanation = explain_empty(view, &filters.now);
+        summary.omissions.extend(view.undecoded_matches(query.filters.iter()));
     }
     for notes in [&mut summary.omissions, &mut summary.warnings] {
         if let count @ 2.. = (notes.len() + 1).saturating_sub(MAX_NOTES) {

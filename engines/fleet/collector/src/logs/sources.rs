@@ -110,20 +110,15 @@ pub fn report_denied<'a>(mut denied: Vec<String>, mut read: impl Iterator<Item =
         .extend((!denied.is_empty()).then(|| format!("{SUDO_NOTE}: {}", denied.join(", "))));
 }
 
-/// Returns whether a file starts with the byte order mark of UTF-16.
-pub fn is_utf16(head: &[u8]) -> bool {
-    head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff")
-}
-
 /// Returns whether a file's first bytes are those of a log. Truncation leaves NULs before the first line, and a crash
 /// after any.
 pub fn is_text(head: &[u8]) -> bool {
-    let line = head
+    let mut line = head
         .iter()
         .take(HEAD_BYTES)
         .skip_while(|byte| **byte == 0)
         .take_while(|byte| **byte != b'\n');
-    is_utf16(head) || line.into_iter().all(|byte| *byte != 0)
+    line.all(|byte| *byte != 0)
 }
 
 fn is_log(path: &Path) -> io::Result<bool> {

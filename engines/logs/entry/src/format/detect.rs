@@ -408,7 +408,6 @@ pub fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modified: i64
             None => detect_formats(&lines, &reading.formats),
         },
     };
-    warnings.extend(crate::decode::legacy_warning(lines.iter().map(|line| line.text)));
     if is_json_document(&lines) && reading.format.is_none() && profile.names[0] == "plain" {
         warnings.push(
             "JSON input is not one record per line, so its fields are not parsed: pipe it through jq -c".to_owned(),

@@ -5,6 +5,7 @@
 mod common;
 mod crashes;
 mod durations;
+mod encodings;
 mod exports;
 mod follow;
 mod inline_formats;

@@ -10,11 +10,11 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_inspect::files::{modified, open_regular};
-use qd_logs_entry::{ScannedEntry, Scanner};
+use qd_logs_entry::{ScannedEntry, Scanner, decode};
 use qd_os::sparse;
 use rustix::fs::{Mode, OFlags};
 
-use crate::{formats, fragments};
+use crate::formats;
 
 /// The size of each earlier part that [`OpenLog::tail_with_history`] reads. It shows which errors are usual.
 const HISTORY_BYTES: u64 = 16 << 10;
@@ -35,12 +35,14 @@ pub fn file_id(info: &Metadata) -> FileId {
 }
 
 /// Returns whether a text starts with binary data. A log that was truncated while open starts with NULs alone.
+/// UTF-16 is text.
 pub(crate) fn is_binary(text: &[u8]) -> bool {
     let head = &text[..text.len().min(BINARY_PROBE_BYTES)];
     let head = &head[head.iter().take_while(|byte| **byte == 0).count()..];
     let is_control = |byte: &&u8| byte.is_ascii_control() && !b"\t\n\r\x1b".contains(*byte);
     // One byte in nine of compressed data is a control character. A stray NUL must not hide the lines around it.
-    head.contains(&0) && head.iter().filter(is_control).count() * 100 > head.len()
+    let has_many_controls = head.iter().filter(is_control).count() * 100 > head.len();
+    head.contains(&0) && has_many_controls && !decode::has_interleaved_nuls(head)
 }
 
 /// Returns the nanoseconds to add to a log's times, if its last entry differs from its last change as time zones do.
@@ -145,7 +147,7 @@ impl OpenLog {
 
     /// Returns the lines that start in a range, or nothing if they are binary.
     pub(crate) fn text(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let text = fragments::read_masked(&self.file, range, 0)?.text;
+        let text = self.read_lines(range, 0)?.text;
         Ok(if is_binary(&text) { Vec::new() } else { text })
     }
 
@@ -193,7 +195,8 @@ impl OpenLog {
         let mut parts = Vec::new();
         if start > 2 * HISTORY_BYTES {
             for offset in [0, start / 2] {
-                parts.push(self.text(offset..offset + HISTORY_BYTES)?);
+                // Old text in another encoding must not hide the end.
+                parts.extend(self.text(offset..offset + HISTORY_BYTES).ok());
             }
         }
         parts.push(self.last_text(bytes)?);

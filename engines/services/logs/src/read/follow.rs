@@ -7,7 +7,7 @@ use qd_logs_entry::{ScannedEntry, Scanner};
 use qd_os::sparse;
 
 use super::file::{FileId, OpenLog, file_id, is_binary, zone_offset};
-use crate::fragments::read_masked;
+use super::text::LogLines;
 
 /// The size of the end from which the format is detected, and of each part of the past that is read.
 const PART_BYTES: u64 = 32 << 10;
@@ -73,7 +73,10 @@ impl Follower {
         let is_backlog = self.offset.is_none();
         let offset = self.offset.unwrap_or(0).min(log.end);
         let start = offset.max(log.end.saturating_sub(limit));
-        let sparse::Excerpt { mut text, end, .. } = read_masked(&log.file, start..log.end, offset)?;
+        let LogLines {
+            mut text,
+            unfinished_start,
+        } = log.read_lines(start..log.end, offset)?;
         let has_grown = std::mem::replace(&mut self.end, log.end) != log.end;
         let mut unfinished = 0;
         if is_binary(&text) {
@@ -83,11 +86,7 @@ impl Follower {
         }
         text.truncate(text.len() - unfinished);
         // The reader stops before the end if only NULs follow.
-        self.offset = Some(if unfinished == 0 {
-            log.end
-        } else {
-            end - unfinished as u64
-        });
+        self.offset = Some(if unfinished == 0 { log.end } else { unfinished_start });
         if !text.is_empty() && (self.scanner.is_none() || offset < DETECTION_BYTES) {
             self.detect(log)?;
         }

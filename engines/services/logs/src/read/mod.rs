@@ -4,3 +4,4 @@ pub(crate) mod file;
 pub(crate) mod follow;
 pub(crate) mod range;
 pub(crate) mod rotation;
+pub(crate) mod text;

@@ -8,13 +8,15 @@ use std::{
     time::Instant,
 };
 
+use encoding_rs::Encoding;
 use qd_core::Timestamp;
-use qd_logs_entry::{ScannedEntry, Scanner};
+use qd_logs_entry::{ScannedEntry, Scanner, decode};
 use qd_os::sparse::{self, TextReader};
 
 use super::{
     file::{OpenLog, zone_offset},
     rotation::{rotations, without_compression},
+    text::{interleaved_nuls_error, to_utf8},
 };
 use crate::formats;
 
@@ -75,13 +77,6 @@ fn next_chunk(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
     Ok(chunk)
 }
 
-/// Returns the lines that start after an offset and any hole there, or at the start of the file.
-fn probe(file: &File, offset: u64) -> Vec<u8> {
-    let data = sparse::next_data(file, offset).ok().flatten().unwrap_or(offset);
-    let excerpt = sparse::read_lines(file, offset..data + PROBE_BYTES, 0);
-    excerpt.unwrap_or_default().text
-}
-
 /// Returns the seconds to add to a log's times, given its last entry.
 ///
 /// A wrong offset would move the whole history, so the match must be exact, and the entry must not state its zone.
@@ -117,6 +112,7 @@ pub fn read_range(
         each,
         zone_offset: 0,
         time: None,
+        encoding: None,
         extent: Extent::default(),
     };
     let result = match fs::metadata(path) {
@@ -136,6 +132,8 @@ struct Reader<'a> {
     zone_offset: i64,
     /// The time of the last dated entry.
     time: Option<i64>,
+    /// The encoding of the current file, if that is read in place and is not UTF-8.
+    encoding: Option<&'static Encoding>,
     extent: Extent,
 }
 
@@ -144,11 +142,17 @@ impl Reader<'_> {
         formats::scanner(self.path, sample, timestamp(info.mtime() - self.zone_offset))
     }
 
+    /// Returns the lines that start after an offset and any hole there, or at the start of the file.
+    fn probe(&self, file: &File, offset: u64) -> Vec<u8> {
+        let data = sparse::next_data(file, offset).ok().flatten().unwrap_or(offset);
+        let excerpt = sparse::read_lines(file, offset..data + PROBE_BYTES, 0);
+        to_utf8(excerpt.unwrap_or_default().text, self.encoding)
+    }
+
     fn read(&mut self, files: &[(String, fs::Metadata)], deadline: Instant) -> io::Result<()> {
         if let Some((path, info)) = files.last()
-            && let Ok(log) = OpenLog::open(path)
+            && let Ok(tail) = OpenLog::open(path).and_then(|log| log.last_text(PROBE_BYTES))
         {
-            let tail = probe(&log.file, log.end.saturating_sub(PROBE_BYTES));
             self.scanner(&tail, info).scan(&tail, &mut |entry| {
                 self.zone_offset = exact_zone_offset(entry, info.mtime()).unwrap_or(self.zone_offset);
             });
@@ -169,13 +173,25 @@ impl Reader<'_> {
         let file = OpenLog::open(path)?.file;
         let mut head = vec![0; PROBE_BYTES as usize];
         let count = sparse::read_head(&file, &mut head)?;
-        if Scanner::needs_decoding(&head[..count])? {
-            self.read_encoded(file, info, deadline)
+        head.truncate(count);
+        let chosen = formats::encoding(self.path);
+        // Lines in other encodings than UTF-16 are converted one by one, so that a time can be found by bisection.
+        if decode::is_needed(&head, chosen.filter(|encoding| decode::is_utf16(encoding)))? {
+            return self.read_encoded(decode::open(Box::new(file), chosen)?, info, deadline);
+        }
+        self.encoding = decode::encoding(&head, chosen)?;
+        if decode::has_interleaved_nuls(&head) && !self.has_times(&head, info) {
+            Err(interleaved_nuls_error())
         } else if without_compression(path) == path {
             self.read_plain(&file, info, deadline)
         } else {
             Err(io::ErrorKind::InvalidData.into())
         }
+    }
+
+    /// Returns whether a text has a dated entry, and so is readable at least in part.
+    fn has_times(&self, text: &[u8], info: &fs::Metadata) -> bool {
+        self.first_time(&mut self.scanner(text, info), text).is_some()
     }
 
     fn first_time(&self, scanner: &mut Scanner, text: &[u8]) -> Option<i64> {
@@ -206,7 +222,7 @@ impl Reader<'_> {
         let (mut low, mut high) = (0, length);
         while high - low > CHUNK_BYTES {
             let middle = low.midpoint(high);
-            match self.first_time(scanner, &probe(file, middle)) {
+            match self.first_time(scanner, &self.probe(file, middle)) {
                 Some(found) if found < time => low = middle,
                 Some(_) => high = middle,
                 None => break,
@@ -217,13 +233,14 @@ impl Reader<'_> {
 
     fn read_plain(&mut self, file: &File, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
         let length = sparse::data_end(file, info.len())?;
-        let (head, tail) = (probe(file, 0), probe(file, length.saturating_sub(PROBE_BYTES)));
+        let head = self.probe(file, 0);
+        let tail = self.probe(file, length.saturating_sub(PROBE_BYTES));
         let sample = [&head[..head.len().min(PROBE_BYTES as usize / 2)], b"\n", &tail].concat();
         let scanner = &mut self.scanner(&sample, info);
         if self.first_time(scanner, &sample).is_none() {
             self.time = Some(info.mtime());
             if !tail.contains(&0) {
-                self.scan(scanner, &probe(file, length.saturating_sub(UNDATED_BYTES)));
+                self.scan(scanner, &self.probe(file, length.saturating_sub(UNDATED_BYTES)));
             }
             return Ok(());
         }
@@ -246,8 +263,8 @@ impl Reader<'_> {
             if chunk.is_empty() {
                 return Ok(());
             }
-            self.scan(scanner, &chunk);
             (offset, bytes_read) = (input.position(), bytes_read + chunk.len() as u64);
+            self.scan(scanner, &to_utf8(chunk, self.encoding));
             // The chunks for which there is time are spread evenly over the rest.
             let time_left = deadline.saturating_duration_since(Instant::now());
             let chunks = (time_left.div_duration_f64(began.elapsed()) * (bytes_read / CHUNK_BYTES) as f64) as u64;
@@ -261,9 +278,12 @@ impl Reader<'_> {
         }
     }
 
-    fn read_encoded(&mut self, file: File, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
-        let mut input = BufReader::new(Scanner::decode(Box::new(file))?);
+    fn read_encoded(&mut self, text: decode::TextReader, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
+        let mut input = BufReader::new(text);
         let mut chunk = next_chunk(&mut input)?;
+        if decode::has_interleaved_nuls(&chunk) && !self.has_times(&chunk, info) {
+            return Err(interleaved_nuls_error());
+        }
         let scanner = &mut self.scanner(&chunk, info);
         self.time = None;
         while !chunk.is_empty() && self.time.is_none_or(|time| time <= *self.period.end()) {
