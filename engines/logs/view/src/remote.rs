@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use encoding_rs::Encoding;
+use qd_logs_entry::decode;
 use qd_logs_source::FileId;
 pub use qd_logs_source::journal::journal_omission;
 
@@ -9,6 +11,12 @@ pub use crate::directory::is_log;
 pub use crate::journal::journal_text;
 pub use crate::origin::{HostZone, denied_directories_script, modified_script, parent_patterns, parse_modified};
 use crate::{Tail, View, rotation};
+
+/// Returns whether a file that starts with `head` is read as UTF-16. `label` names the encoding that the user chose.
+pub fn is_utf16(head: &[u8], label: Option<&str>) -> bool {
+    let chosen = label.and_then(|label| Encoding::for_label(label.as_bytes()));
+    decode::encoding(head, chosen).is_ok_and(|encoding| encoding.is_some_and(decode::is_utf16))
+}
 
 /// Returns the first bytes of a file's unpacked text, to compare with [`TailPosition::head`].
 pub fn read_head(path: &Path) -> Vec<u8> {

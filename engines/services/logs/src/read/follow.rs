@@ -7,8 +7,10 @@ use qd_logs_entry::{ScannedEntry, Scanner};
 use qd_logs_source::{Position, Remainder, is_compressed, rotations};
 use qd_os::sparse;
 
-use super::file::{OpenLog, is_binary, zone_offset};
-use crate::fragments::read_masked;
+use super::{
+    file::{OpenLog, is_binary, zone_offset},
+    text::LogLines,
+};
 
 /// The size of the end from which the format is detected, and of each part of the past that is read.
 const PART_BYTES: u64 = 32 << 10;
@@ -114,7 +116,10 @@ impl Follower {
     fn read_file(&mut self, log: &OpenLog, offset: u64, limit: u64, ending: Ending) -> io::Result<Addition> {
         let offset = offset.min(log.end);
         let start = offset.max(log.end.saturating_sub(limit));
-        let sparse::Excerpt { mut text, end, .. } = read_masked(&log.file, start..log.end, offset)?;
+        let LogLines {
+            mut text,
+            unfinished_start,
+        } = log.read_lines(start..log.end, offset)?;
         let has_grown = std::mem::replace(&mut self.end, log.end) != log.end;
         let mut unfinished = 0;
         if is_binary(&text) {
@@ -126,11 +131,7 @@ impl Follower {
         }
         text.truncate(text.len() - unfinished);
         // The reader stops before the end if only NULs follow.
-        let next_line = if unfinished == 0 {
-            log.end
-        } else {
-            end - unfinished as u64
-        };
+        let next_line = if unfinished == 0 { log.end } else { unfinished_start };
         let is_backlog = self.position.is_none();
         self.position.get_or_insert_default().advance(&log.file, next_line)?;
         if !text.is_empty() && (self.scanner.is_none() || offset < DETECTION_BYTES) {
