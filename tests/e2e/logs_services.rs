@@ -1,6 +1,11 @@
 //! `qd logs LOG`, the list of services, low log panes, copy mode and replays.
 
-use std::process::{Child, Command, Stdio};
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    time::{Duration, SystemTime},
+};
 
 use serde_json::Value;
 
@@ -63,6 +68,225 @@ fn services(house: &House) -> Vec<Value> {
             .lines()
             .map(|line| serde_json::from_str(line).unwrap()),
     )
+}
+
+/// Returns the line of an error from this many hours ago.
+fn error_at(hours_ago: u64, message: &str) -> String {
+    format!(
+        "{} ERROR {message} request_id=7f3a9c01\n",
+        now().before(hours(hours_ago))
+    )
+}
+
+fn hours(count: u64) -> Duration {
+    Duration::from_secs(count * 3600)
+}
+
+fn set_age(path: &Path, hours_ago: u64) {
+    let file = std::fs::File::open(path).unwrap();
+    file.set_modified(SystemTime::now() - hours(hours_ago)).unwrap();
+}
+
+/// Writes a file that was last changed this many hours ago, and compresses it if its name ends with `.gz`.
+fn rotated(house: &House, name: &str, hours_ago: u64, text: &str) -> PathBuf {
+    let plain = house.file(name.trim_end_matches(".gz"), text);
+    if name.ends_with(".gz") {
+        assert!(Command::new("gzip").arg(plain).status().unwrap().success());
+    }
+    let path = house.path().join(name);
+    set_age(&path, hours_ago);
+    path
+}
+
+/// Starts the program `shop`, whose log has an error in its current file and in each of three rotated ones.
+fn shop_with_rotations(house: &House) -> Program {
+    rotated(house, "logs/out.log-20200101.gz", 60, &error_at(60, "ancient"));
+    rotated(house, "logs/out.log.2.gz", 30, &error_at(30, "yesterday"));
+    rotated(house, "logs/out.log.1", 4, &error_at(4, "night"));
+    Program::start(house, "shop", "logs/out.log", &error_at(0, "morning"))
+}
+
+/// Returns the word after the level in each line.
+fn messages(text: &str) -> String {
+    Vec::from_iter(text.lines().filter_map(|line| line.split(' ').nth(2))).join(" ")
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[test]
+fn every_log_command_takes_a_service_with_its_rotated_files() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    for (line, expected) in [
+        ("logs shop", "ancient yesterday night morning"),
+        ("logs shop --since 12h -p err", "night morning"),
+        ("logs tail shop -n 3", "yesterday night morning"),
+        ("logs query program/shop -f since:40h", "yesterday night morning"),
+        ("logs query shop --until 20h --tail 1", "yesterday"),
+        ("logs query shop --tail 1 -f ancient", "ancient"),
+        ("logs query shop --tail 1 -B 2", "yesterday night morning"),
+        ("logs query shop --follow --tail 3 -n 2", "yesterday night"),
+    ] {
+        assert_eq!(messages(&house.ok(&words(line))), expected, "{line}");
+    }
+    for (line, expected) in [
+        ("logs errors shop", "ancient"),
+        ("logs patterns shop", "ancient"),
+        ("logs request 7f3a9c01 shop", "ancient"),
+        ("logs fields shop", "request_id"),
+        ("logs stats shop --by source", "out.log.2.gz"),
+        ("logs query shop --since 12h --compare --json", r#""others":2"#),
+        (r#"mcp --call log_query {"log":"shop"}"#, "ancient"),
+    ] {
+        let output = house.ok(&words(line));
+        assert!(output.contains(expected), "{line}: {output}");
+    }
+    assert!(house.fails(&words("logs stats shops"), 1).contains("services are shop"));
+}
+
+#[test]
+fn a_file_wins_over_the_service_and_has_no_rotated_files() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    assert_eq!(messages(&house.ok(&words("logs query logs/out.log"))), "morning");
+    let file = house.file("shop", &error_at(0, "local"));
+    assert_eq!(messages(&house.ok(&words("logs query shop"))), "local");
+    std::fs::set_permissions(file, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    assert_eq!(messages(&house.ok(&words("logs query shop"))), "local");
+    house.script("shop", "exit 0");
+    assert_eq!(messages(&house.ok(&words("logs tail shop -n 1"))), "morning");
+}
+
+#[test]
+fn no_line_of_a_service_is_read_twice() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    let all = "ancient yesterday night morning";
+    for operands in ["shop shop", "shop logs/out.log", "logs/out.log.1 shop", "shop ./logs"] {
+        let output = house.ok(&words(&format!("logs query {operands}")));
+        assert_eq!(messages(&output), all, "{operands}");
+    }
+    // logrotate has copied the current file and not yet truncated it, and gzip has not yet removed its input.
+    let logs = house.path().join("logs");
+    std::fs::copy(logs.join("out.log"), logs.join("out.log.0")).unwrap();
+    let mut gzip = Command::new("gzip");
+    assert!(gzip.arg("-k").arg(logs.join("out.log.1")).status().unwrap().success());
+    assert_eq!(messages(&house.ok(&words("logs shop"))), all);
+    assert_eq!(messages(&house.ok(&words("logs shop -n 4"))), all);
+}
+
+#[test]
+fn a_damaged_archive_is_reported_only_if_the_answer_needs_it() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    let archive = house.path().join("logs/out.log.2.gz");
+    let bytes = std::fs::read(&archive).unwrap();
+    std::fs::write(&archive, &bytes[..12]).unwrap();
+    set_age(&archive, 30);
+    for line in [
+        "logs shop --since 29h",
+        "logs shop -n 2",
+        "logs stats shop -f since:29h",
+    ] {
+        house.ok(&words(line));
+    }
+    for line in ["logs shop --since 31h", "logs shop -n 3", "logs errors shop"] {
+        assert!(house.fails(&words(line), 3).contains("out.log.2.gz"), "{line}");
+    }
+}
+
+#[test]
+fn a_link_among_the_rotated_files_is_reported_and_not_followed() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    let other = house.file("private.txt", &error_at(0, "private"));
+    std::os::unix::fs::symlink(other, house.path().join("logs/out.log.3")).unwrap();
+    let output = house.run(&words("logs shop --since 1h"));
+    assert_eq!(output.status.code(), Some(3));
+    assert_eq!(messages(&String::from_utf8_lossy(&output.stdout)), "morning");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("out.log.3: a link"));
+}
+
+#[test]
+fn a_unit_is_read_by_its_name() {
+    let house = House::new();
+    house.file("run/systemd/journal/socket", "");
+    let time = now().0 / 1000;
+    let entry = format!(r#"{{"__REALTIME_TIMESTAMP":"{time}","PRIORITY":"3","MESSAGE":"the basket is lost"}}"#);
+    let tool = house.script("tools/journalctl", &format!("echo '{entry}'"));
+    let house = house.env("PATH", tool.parent().unwrap().to_str().unwrap());
+    assert!(house.ok(&words("logs errors shop")).contains("the basket is lost"));
+}
+
+#[test]
+fn a_pane_opens_older_archives_on_request() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    let _cart = Program::start(&house, "cart", "cart.log", &error_at(0, "basket"));
+    let t = house.term(&words("logs view shop"), 80, 24);
+    t.wait_text("night");
+    t.wait_text("(end only)");
+    assert!(!t.text().contains("yesterday"));
+    t.send("gg");
+    t.wait_gone("(end only)");
+    t.send("ocart\r");
+    t.wait_text("opened 1 source");
+    t.send("G");
+    t.wait_text("ancient");
+    t.wait_text("basket");
+}
+
+#[test]
+fn a_pane_with_a_range_opens_the_archives_of_that_range() {
+    let house = House::new();
+    let _shop = shop_with_rotations(&house);
+    let t = open(&house, r#"pane kind="logs" { path "shop"; filter "since:40h"; }"#);
+    t.wait_text("yesterday");
+    t.wait_text("3/3");
+}
+
+#[test]
+fn marked_services_open_merged() {
+    let house = House::new();
+    house.file("var/log/api.log", &recent("ERROR api-failed", 3));
+    rotated(&house, "var/log/api.log.1", 4, &error_at(4, "api-night"));
+    house.file("var/log/db.log", &recent("ERROR db-failed", 2));
+    house.file("var/log/web.log", &recent("ERROR web-failed", 1));
+    let t = house.term(&["logs"], 80, 24);
+    t.wait_text("3 services");
+    t.send(" jj ");
+    t.wait_text("2 marked");
+    t.send("\r");
+    t.wait_text("api-night");
+    t.wait_text("web-failed");
+    assert!(!t.text().contains("db-failed"));
+    t.send("\x1b");
+    t.wait_text("2 marked");
+    t.send("\x1b");
+    t.wait_gone("2 marked");
+}
+
+#[test]
+fn the_tail_of_a_newest_first_pipe_has_the_newest_entries() {
+    let house = House::new();
+    let piped = |line: &str, input: String| {
+        let mut command = Command::new(qd());
+        command.args(words(line)).envs(house.vars());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success(), "{line}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let reversed = String::from_iter((1..=30).rev().map(|n| numbered(n..=n)));
+    for line in ["logs -n 2", "logs tail -2 -", "logs query - --tail 2"] {
+        assert_eq!(piped(line, reversed.clone()), numbered(29..=30), "{line}");
+    }
+    assert_eq!(piped("logs query -", reversed.clone()), reversed);
+    let kernel = String::from_iter((1..=9).rev().map(|n| format!("[    {n}.000000] step-{n}\n")));
+    assert_eq!(piped("kernel - -n 1", kernel), "[    9.000000] step-9\n");
 }
 
 #[test]
@@ -256,7 +480,6 @@ fn copy_mode_reaches_earlier_lines() {
 
 #[test]
 fn a_replayed_pane_scrolls_and_filters() {
-    use std::io::Write;
     let house = House::new();
     let path = house.file(
         "app.log",

@@ -1,7 +1,6 @@
 //! `qd kernel`: opens the kernel pane, or prints a kernel log with its reports folded.
 
 use std::{
-    collections::VecDeque,
     fmt::Write as _,
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
@@ -18,6 +17,8 @@ use qd_command::{
 };
 use qd_core::{Bytes, TimeContext};
 use qd_kernel::{Entry, KernelStatus, LogReader, Module, ReadState, Source};
+
+use crate::tail::Tail;
 
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -206,13 +207,19 @@ fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), 
     let now = qd_kit::now();
     let mut remaining = filter.limit().unwrap_or(u64::MAX);
     let (mut lines, mut reports, mut undated, mut lost) = (0, 0, 0, 0_u64);
-    let mut last = VecDeque::new();
+    let mut tail = args.tail.map(Tail::new);
     read_log(source, args.follow, |entries| {
         let mut text = String::new();
         for entry in entries {
             lines += entry.lines().len();
             reports += usize::from(entry.report.is_some());
             lost = lost.saturating_add(entry.lost.unwrap_or(0));
+            let uptime = || entry.uptime().map(|uptime| uptime.as_nanos().cast_signed());
+            if let Some(tail) = &mut tail
+                && let Some(time) = entry.wall_time().map(|time| time.0.into()).or_else(uptime)
+            {
+                tail.observe(time);
+            }
             if remaining == 0 || only_reports && entry.report.is_none() || !qd_command::redact::matches(&filter, entry)
             {
                 continue;
@@ -224,14 +231,13 @@ fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), 
             } else {
                 write_entry(&mut text, entry, args.original, &now);
             }
-            if let Some(count) = args.tail {
-                last.push_back(std::mem::take(&mut text));
-                last.drain(..last.len().saturating_sub(count));
+            if let Some(tail) = &mut tail {
+                tail.push(std::mem::take(&mut text));
             }
         }
         Ok(output::is_still_open(output::write_data(text.as_bytes()))? && remaining > 0)
     })?;
-    output::print_data(&String::from_iter(last));
+    output::print_data(&tail.map(Tail::into_text).unwrap_or_default());
     if remaining == filter.limit().unwrap_or(u64::MAX) {
         filter::refuse_doubtful(&filter)?;
     }

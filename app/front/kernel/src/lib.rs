@@ -2,6 +2,7 @@
 
 mod cli;
 mod pane;
+mod tail;
 mod tasks;
 
 use qd_command::{

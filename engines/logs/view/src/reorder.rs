@@ -117,6 +117,15 @@ impl Shared {
     /// Starts to put a source in order, if all of it has arrived and it needs that. Returns whether it did.
     /// The caller holds `polling`.
     pub(crate) fn put_in_order(self: &Arc<Self>, source: &Source) -> bool {
+        let Kind::File(store) = &source.kind else { return false };
+        let store = store.load();
+        // Entries that have been shown or printed as they arrived must not move.
+        let is_shown_on_arrival = store.is_stream() || store.is_pipe() && self.sources().len() == 1;
+        (self.is_for_queries || !is_shown_on_arrival) && self.sort_entries(source)
+    }
+
+    /// As [`Shared::put_in_order`], also for a stream.
+    fn sort_entries(self: &Arc<Self>, source: &Source) -> bool {
         let index = source.index();
         let (Kind::File(store), Some(profile)) = (&source.kind, &index.profile) else {
             return false;
@@ -127,8 +136,7 @@ impl Shared {
         let store = store.load_full();
         let is_needed =
             profile.order == EntryOrder::NewestFirst || store.is_export() && index.len <= MAX_UNORDERED_BYTES;
-        let keeps_order = store.is_pipe() && self.sources().len() == 1 || store.is_stream() && !self.is_for_queries;
-        if !is_needed || keeps_order || source.is_reordered.swap(true, Ordering::Relaxed) {
+        if !is_needed || source.is_reordered.swap(true, Ordering::Relaxed) {
             return false;
         }
         let entries = SortedEntries {
@@ -180,5 +188,16 @@ impl View {
             wait()?;
         }
         Ok(())
+    }
+
+    /// Puts the streams that have ended in order, and waits for that. A follower calls it before it looks for its tail.
+    pub(crate) fn put_ended_streams_in_order(&self) -> Result<()> {
+        let shared = self.shared();
+        let polling = shared.polling.lock();
+        let mut sorted = Vec::clone(&shared.sources());
+        sorted.retain(|source| shared.sort_entries(source));
+        drop(polling);
+        shared.sources_added();
+        self.wait_for(&|| false, |_| sorted.iter().all(|source| !source.index().is_unpacking))
     }
 }

@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) hung_mounts: Mutex<Vec<qd_os::remote::RemoteMount>>,
     /// Directories watched for new files.
     pub(crate) directories: Mutex<Vec<Directory>>,
+    /// See [`crate::View::add_rotations`].
+    pub(crate) rotated_files: Mutex<crate::rotated_files::RotatedFiles>,
     /// The fingerprints of the sources that were closed last.
     pub(crate) closed: Mutex<Vec<u64>>,
     /// The fingerprints and lengths of the deleted files that were closed last, whose archives may replace them.
@@ -132,6 +134,7 @@ impl Shared {
             preview: ArcSwapOption::empty(),
             hung_mounts: Mutex::default(),
             directories: Mutex::default(),
+            rotated_files: Mutex::default(),
             closed: Mutex::default(),
             released: Mutex::default(),
             programs: Mutex::default(),
@@ -559,7 +562,7 @@ impl Shared {
     fn build_snapshot(&self) -> Snapshot {
         let set = self.set();
         let mut snapshot = Snapshot {
-            indexed: !self.has_closed_archives(),
+            indexed: !self.has_closed_archives() && !self.is_opening_rotations(),
             skipped: self.skipped.lock().clone(),
             ..Snapshot::default()
         };

@@ -27,6 +27,11 @@ pub(crate) struct TailOnlyState {
     has_closed_archives: AtomicBool,
 }
 
+pub(crate) fn is_large_archive(path: &Path) -> bool {
+    is_compressed(&path.to_string_lossy())
+        && qd_root::files::metadata(path).is_ok_and(|meta| meta.len > MAX_EAGER_ARCHIVE_BYTES)
+}
+
 impl Shared {
     /// Returns whether only the ends of files may be read.
     pub(crate) fn is_tail_only(&self) -> bool {
@@ -45,9 +50,7 @@ impl Shared {
 
     /// Returns whether a file in a directory is to stay closed for now.
     pub(crate) fn postpones(&self, path: &Path) -> bool {
-        self.is_tail_only()
-            && is_compressed(&path.to_string_lossy())
-            && qd_root::files::metadata(path).is_ok_and(|meta| meta.len > MAX_EAGER_ARCHIVE_BYTES)
+        self.is_tail_only() && is_large_archive(path)
     }
 }
 
@@ -66,13 +69,14 @@ impl View {
     /// Returns whether earlier lines are left unread until [`View::index_all`] is called.
     pub fn has_postponed_lines(&self) -> bool {
         let shared = self.shared();
-        shared.is_tail_only()
-            && (shared.has_closed_archives() || shared.sources().iter().any(|source| source.index().tail_start > 0))
+        let has_unread_starts = || shared.sources().iter().any(|source| source.index().tail_start > 0);
+        let has_unrequested_rotations = !shared.are_rotations_requested() && shared.closed_rotations_end().is_some();
+        has_unrequested_rotations || shared.is_tail_only() && (shared.has_closed_archives() || has_unread_starts())
     }
 
-    /// Returns whether a directory has archives that are not among the sources until [`View::index_all`] is called.
+    /// Returns whether there are archives or rotated files that are not among the sources until [`View::index_all`] is called.
     pub fn has_closed_archives(&self) -> bool {
-        self.shared().has_closed_archives()
+        self.shared().has_closed_archives() || self.shared().closed_rotations_end().is_some()
     }
 
     /// Returns whether a line is before the part that a view from [`View::tail_only`] indexes by itself.
@@ -83,6 +87,14 @@ impl View {
 
     /// Starts to index all lines, in a view from [`View::tail_only`]. It does not block.
     pub fn index_all(&self) {
+        self.index_without_rotations();
+        if self.shared().tail_only.is_some() {
+            self.shared().request_rotations();
+        }
+    }
+
+    /// As [`View::index_all`], but the files from [`View::add_rotations`] that are closed stay so.
+    pub fn index_without_rotations(&self) {
         let shared = self.shared();
         if let Some(state) = &shared.tail_only
             && !state.is_requested.swap(true, Ordering::AcqRel)
@@ -100,7 +112,8 @@ impl View {
         self.index_all();
         let is_unpacking = |source: &Source| source.index().is_unpacking && source.identity() != Identity::default();
         self.wait_for(cancelled, |_| {
-            !shared.has_closed_archives() && !shared.sources().iter().any(|source| is_unpacking(source))
+            let is_opening = shared.has_closed_archives() || shared.is_opening_rotations();
+            !is_opening && !shared.sources().iter().any(|source| is_unpacking(source))
         })
     }
 

@@ -353,6 +353,7 @@ pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
     drop(sources);
     changed |= view.poll_hung_mounts();
     changed |= view.poll_directories();
+    changed |= view.poll_rotations();
     if changed {
         view.wake_workers();
         view.changed();

@@ -3,6 +3,8 @@
 use clap::{Args, Subcommand, ValueEnum};
 use qd_command::time::TimeArgs;
 
+use crate::services::Operands;
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LogsCommand {
     /// Show files, units, containers or programs full screen, or print them to a pipe; `show` may be left out
@@ -71,9 +73,9 @@ impl ReadingArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ViewArgs {
-    /// Files, directories, `-`, `container://name`, `docker://name`, `kube://namespace/pod[/container]`,
-    /// `journal://[unit]`, `ssh://host/path`, `opensearch://host/index` or `elasticsearch://host/index` (default:
-    /// this host's logs)
+    /// Files, directories, names of services, `-`, `container://name`, `docker://name`,
+    /// `kube://namespace/pod[/container]`, `journal://[unit]`, `ssh://host/path`, `opensearch://host/index` or
+    /// `elasticsearch://host/index` (default: this host's logs)
     pub(crate) paths: Vec<String>,
     /// Show only entries that match this filter; repeatable
     #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
@@ -103,8 +105,8 @@ pub(crate) enum OutputFormat {
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct InputArgs {
-    /// Files, directories, `container://name`, `docker://name`, `journal://[unit]`, `ssh://host/path`,
-    /// `opensearch://host/index` or `elasticsearch://host/index`; `-` reads standard input
+    /// Files, directories, names of services, `container://name`, `docker://name`, `journal://[unit]`,
+    /// `ssh://host/path`, `opensearch://host/index` or `elasticsearch://host/index`; `-` reads standard input
     #[arg(required_unless_present = "filter")]
     pub(crate) paths: Vec<String>,
     /// Keep only entries that match this filter, such as `status:5xx duration:>1s agent:*bot* -healthz`, or a VRL
@@ -126,6 +128,12 @@ pub(crate) struct InputArgs {
     /// Read the file with the name and the settings of this path. `qd mcp` passes a log as a descriptor
     #[arg(long, hide = true, value_name = "PATH")]
     pub(crate) original_path: Option<String>,
+    /// Read the logs as those of a service, with their rotated files. `qd mcp` looks up a service itself
+    #[arg(long, hide = true, conflicts_with = "original_path")]
+    pub(crate) as_service: bool,
+    /// The meaning of `paths`, if they have been looked up already.
+    #[arg(skip)]
+    pub(crate) operands: Option<Operands>,
 }
 
 #[derive(Debug, Clone, Args)]

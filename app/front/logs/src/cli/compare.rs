@@ -2,6 +2,7 @@
 
 use qd_command::{Cli, Failure, output};
 use qd_logs_stats::{Comparison, Finding};
+use qd_logs_view::RotationExtent;
 use qd_pane::service_logs::LogExtent;
 use serde_json::{Value, json};
 
@@ -35,12 +36,12 @@ pub(super) fn run(
     let is_range = |text: &String| qd_core::filter::parse(text).is_ok_and(|query| query.conjuncts().is_empty());
     let has_terms = !args.filter.iter().all(is_range) || !args.filter_out.is_empty();
     // A time range alone is compared with all other times.
-    let pushdown = if has_terms || args.level.is_some() || args.grep.is_some() {
-        Pushdown::Range
+    let (pushdown, rotations) = if has_terms || args.level.is_some() || args.grep.is_some() {
+        (Pushdown::Range, RotationExtent::Selected(Default::default()))
     } else {
-        Pushdown::Nothing
+        (Pushdown::Nothing, RotationExtent::All)
     };
-    let input = Input::open_with(cli, args, reading, LogExtent::Present, pushdown)?;
+    let input = Input::open_with(cli, args, reading, LogExtent::Present, pushdown, rotations)?;
     let now = qd_kit::now();
     let collect = || Comparison::collect(&input.view, &|_| now.clone(), &|| false);
     let mut comparison = with_progress(&input.view, collect).map_err(Failure::failed)?;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use qd_command::{Cli, Failure, output::print_stderr};
-use qd_logs_view::{Aggregate, Error, ExportFormat, Selection, View};
+use qd_logs_view::{Aggregate, Error, ExportFormat, RotationExtent, Selection, View};
 use qd_pane::service_logs::LogExtent;
 
 use super::{
@@ -58,7 +58,8 @@ pub(super) fn run(cli: &Cli, args: &QueryArgs, limit: Option<usize>) -> Result<(
     } else {
         Pushdown::RangeAndTerms
     };
-    let mut input = Input::open_with(cli, &args.input, &args.reading, extent, pushdown)?;
+    let rotations = RotationExtent::Selected(selection);
+    let mut input = Input::open_with(cli, &args.input, &args.reading, extent, pushdown, rotations)?;
     let view = input.view.clone();
     let mut all_fields = Vec::new();
     if args.wants_all_fields() && args.output == OutputFormat::Csv {

@@ -13,11 +13,15 @@ use qd_core::Severity;
 use qd_kit::now;
 use qd_logs_condition::AuditedFilter;
 use qd_logs_elasticsearch::{Client, Location, ReadMode, Selection};
-use qd_logs_view::{FilterKind, Job, Pattern, SharedPredicate, View};
+use qd_logs_view::{FilterKind, Job, Pattern, RotationExtent, SharedPredicate, View};
 use qd_os::text::escape_line;
 use qd_pane::service_logs::{LogExtent, LogReader};
 
-use super::args::{InputArgs, ReadingArgs};
+use super::{
+    args::{InputArgs, ReadingArgs},
+    operands::InputLogs,
+    progress::with_progress,
+};
 use crate::{
     services::JOURNAL,
     store::{self, Pushdown, StoreSource},
@@ -105,7 +109,7 @@ impl InputArgs {
     fn check_paths(&self) -> Result<(), Failure> {
         let hint = |path: &str| format!("-f takes a filter; to follow a log, run `qd logs query {path} --follow`");
         let mut filters = self.filter.iter();
-        if self.paths.is_empty() {
+        if self.paths.is_empty() && self.operands.is_none() {
             let path = filters.find(|text| Path::new(text).exists() || qd_logs_view::is_location(text));
             // A store's location may have a password, and is not repeated.
             let path = path.map(|text| {
@@ -115,7 +119,7 @@ impl InputArgs {
                     text.as_str()
                 }
             });
-            let fix = path.map_or("name a file, or `-` for standard input".to_owned(), hint);
+            let fix = path.map_or("name a file or a service, or `-` for standard input".to_owned(), hint);
             return Err(Failure::usage(format!("no log was given: {}", escape_line(&fix))));
         }
         if let Some(path) = filters.find(|text| text.ends_with(".log") && Path::new(text).is_file()) {
@@ -165,20 +169,32 @@ pub(super) struct Input<'a> {
     args: &'a InputArgs,
     audits: Vec<(FilterKind, Arc<AuditedFilter>)>,
     reported: HashSet<String>,
+    /// Whether a log of a service could not be opened.
+    lacks_logs: bool,
 }
 
 impl<'a> Input<'a> {
     pub(super) fn open(cli: &Cli, args: &'a InputArgs, reading: &ReadingArgs) -> Result<Self, Failure> {
-        Self::open_with(cli, args, reading, LogExtent::Present, Pushdown::RangeAndTerms)
+        let rotations = RotationExtent::Selected(Default::default());
+        Self::open_with(
+            cli,
+            args,
+            reading,
+            LogExtent::Present,
+            Pushdown::RangeAndTerms,
+            rotations,
+        )
     }
 
-    /// As [`Input::open`], but it can follow the logs, and keep a store from applying the filters.
+    /// As [`Input::open`], but it can follow the logs, keep a store from applying the filters, and read more or fewer
+    /// rotated files.
     pub(super) fn open_with(
         cli: &Cli,
         args: &'a InputArgs,
         reading: &ReadingArgs,
         extent: LogExtent,
         mut pushdown: Pushdown,
+        rotations: RotationExtent,
     ) -> Result<Self, Failure> {
         args.check_paths()?;
         let (config, started) = (log_config(cli), now());
@@ -196,7 +212,8 @@ impl<'a> Input<'a> {
             pushdown = pushdown.min(Pushdown::Range);
         }
         view.set_extractors(reading.extractors()?);
-        for path in args.paths.iter().filter(|path| !Location::has_scheme(path)) {
+        let logs = InputLogs::find(cli, args)?;
+        for path in logs.locations.iter().filter(|path| !Location::has_scheme(path)) {
             match crate::services::reader(cli.fronts, path) {
                 Some(reader) => add_from_reader(&view, reader, path, extent)?,
                 // Without a start, the followed journal has only its last entries.
@@ -248,15 +265,20 @@ impl<'a> Input<'a> {
             pushdown = pushdown.min(Pushdown::Range);
         }
         // A store is searched last, so that an invalid filter fails at once.
-        for path in args.paths.iter().filter(|path| Location::has_scheme(path)) {
+        for path in logs.locations.iter().filter(|path| Location::has_scheme(path)) {
             let filters = Vec::from_iter(args.filter.iter().cloned().chain(args.time.to_filter()?));
             add_store(&view, path, store::selection(&filters, pushdown, &started), extent)?;
+        }
+        if !logs.rotated.is_empty() {
+            crate::services::add_rotations(&view, &logs.rotated, &started);
+            with_progress(&view, || view.open_rotations(rotations)).map_err(Failure::failed)?;
         }
         Ok(Self {
             view,
             args,
             audits,
             reported: HashSet::new(),
+            lacks_logs: logs.is_incomplete,
         })
     }
 
@@ -340,7 +362,7 @@ impl<'a> Input<'a> {
         self.report(Vec::from_iter(
             self.audits.iter().filter_map(|(_, audit)| audit.warning()),
         ));
-        if self.view.snapshot().is_incomplete() || omission.is_some() {
+        if self.view.snapshot().is_incomplete() || self.lacks_logs || omission.is_some() {
             return Err(Failure::new(EXIT_INCOMPLETE, ""));
         }
         Ok(())

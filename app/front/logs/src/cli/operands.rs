@@ -1,13 +1,12 @@
-//! Decides whether each operand of `qd logs` is a file or a service.
+//! Resolves the operands of the log commands, and words the errors for a command line.
 
-use std::{cell::LazyCell, os::unix::fs::PermissionsExt, path::Path};
+use std::path::Path;
 
-use qd_command::{Cli, Commands, Failure};
-use qd_logs_view::is_location;
+use qd_command::{Cli, Commands, Failure, output::print_stderr};
 use qd_os::text::escape_line;
-use qd_pane::service_logs::{Service, ServiceKind};
 
-use crate::services::{self, JOURNAL, LookupError};
+use super::args::InputArgs;
+use crate::services::{self, LookupError, Operands};
 
 /// Words that users take for subcommands, and the arguments that do the job.
 const GUESSES: [(&str, &str); 6] = [
@@ -18,13 +17,6 @@ const GUESSES: [(&str, &str); 6] = [
     ("follow", "LOG --follow"),
     ("watch", "LOG --follow"),
 ];
-
-#[derive(Default)]
-pub(super) struct Operands {
-    /// The paths and URLs as they were typed.
-    pub(super) paths: Vec<String>,
-    pub(super) services: Vec<Service>,
-}
 
 /// Returns the arguments of `qd logs` that a word was probably meant to be.
 fn intended_command(cli: &Cli, word: &str) -> Option<String> {
@@ -46,16 +38,16 @@ fn intended_command(cli: &Cli, word: &str) -> Option<String> {
     (distance <= name.len() / 3).then(|| name.to_owned())
 }
 
-fn failure(cli: &Cli, word: &str, error: &LookupError) -> Failure {
-    let (message, word) = (escape_line(&error.to_string()), escape_line(word));
+fn failure(error: &LookupError) -> Failure {
+    let message = escape_line(&error.to_string());
     match error {
-        LookupError::NotFound(..) if let Some(command) = intended_command(cli, &word) => Failure::usage(format!(
-            "no log or service is named `{word}`: did you mean `qd logs {command}`?"
-        )),
-        LookupError::NotFound(..) if word.contains([':', '=', ' ']) => Failure::usage(format!(
-            "`{word}` not found: -f follows a log here, and a filter needs --filter"
-        )),
-        LookupError::NotFound(..) if word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/') => {
+        LookupError::NotFound(word, ..) if word.contains([':', '=', ' ']) => {
+            Failure::usage(format!("`{}` not found: a filter needs --filter", escape_line(word)))
+        }
+        LookupError::NotFound(word, ..)
+            if word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/') =>
+        {
+            let word = escape_line(word);
             Failure::usage(format!(
                 "`{word}` not found on this machine: for a cluster, run `qd kube logs {word}`"
             ))
@@ -65,41 +57,66 @@ fn failure(cli: &Cli, word: &str, error: &LookupError) -> Failure {
     }
 }
 
-/// Returns whether a word can only be a path. A directory or a program often has the name of a service.
-fn is_path(word: &str) -> bool {
-    let is_data = |info: std::fs::Metadata| !info.is_dir() && info.permissions().mode() & 0o111 == 0;
-    word == "-"
-        || is_location(word)
-        || word.starts_with(['/', '.'])
-        || word.ends_with(".log")
-        || Path::new(word)
-            .metadata()
-            .is_ok_and(|info| word.contains('/') || is_data(info))
+/// Looks up the operands of a subcommand.
+pub(super) fn resolve(cli: &Cli, words: &[String]) -> Result<Operands, Failure> {
+    Operands::resolve(cli.fronts, Path::new(""), words, &[]).map_err(|error| failure(&error))
 }
 
-/// Looks up the operands, and the values of `--unit`.
-pub(super) fn resolve(cli: &Cli, words: &[String], units: &[String]) -> Result<Operands, Failure> {
-    let (catalog, mut operands) = (LazyCell::new(|| services::discover(cli.fronts)), Operands::default());
-    for word in words {
-        match (!is_path(word)).then(|| services::lookup(&catalog, word)) {
-            Some(Ok(service)) => operands.services.push(service),
-            Some(Err(error)) if matches!(error, LookupError::Ambiguous(..)) || !Path::new(word).exists() => {
-                return Err(failure(cli, word, &error));
-            }
-            _ => operands.paths.push(word.clone()),
-        }
-    }
-    for name in units {
-        // On a machine without systemd, the habit still leads to the program.
-        let found = match services::lookup(&catalog, &format!("unit/{name}")) {
-            Err(LookupError::NotFound(..)) => services::lookup(&catalog, name.trim_end_matches(".service")),
-            found => found,
+/// Looks up the operands of `qd logs` itself and the values of `--unit`. A word may be a mistyped subcommand here.
+pub(super) fn resolve_for_show(cli: &Cli, words: &[String], units: &[String]) -> Result<Operands, Failure> {
+    Operands::resolve(cli.fronts, Path::new(""), words, units).map_err(|error| match &error {
+        LookupError::NotFound(word, ..) if !words.contains(word) => Failure::failed(escape_line(&error.to_string())),
+        LookupError::NotFound(word, ..) if let Some(command) = intended_command(cli, word) => Failure::usage(format!(
+            "no log or service is named `{}`: did you mean `qd logs {command}`?",
+            escape_line(word)
+        )),
+        LookupError::NotFound(word, ..) if word.contains([':', '=', ' ']) => Failure::usage(format!(
+            "`{}` not found: -f follows a log here, and a filter needs --filter",
+            escape_line(word)
+        )),
+        _ => failure(&error),
+    })
+}
+
+/// Returns the only operand if the session should look it up, because it also finds the logs of root's processes.
+pub(super) fn name_for_root_view(words: &[String]) -> Option<&String> {
+    let [name] = words else { return None };
+    let is_name = !name.contains(['/', '.']) && name != "-" && std::fs::metadata(name).is_err();
+    (is_name && qd_command::service::has_root_view()).then_some(name)
+}
+
+/// The logs that a command reads.
+pub(super) struct InputLogs {
+    /// The paths and URLs to open.
+    pub(super) locations: Vec<String>,
+    /// The locations whose rotated files are read too.
+    pub(super) rotated: Vec<String>,
+    /// Whether a log of a service was left out, because it cannot be opened.
+    pub(super) is_incomplete: bool,
+}
+
+impl InputLogs {
+    /// Resolves the operands, and reports the logs that services stand for. Fails if none of them can be read.
+    pub(super) fn find(cli: &Cli, args: &InputArgs) -> Result<Self, Failure> {
+        let operands = match &args.operands {
+            Some(resolved) => resolved.clone(),
+            None => resolve(cli, &args.paths)?,
         };
-        let mut service = found.map_err(|error| Failure::failed(escape_line(&error.to_string())))?;
-        if service.kind == ServiceKind::Unit && service.locations.iter().any(|it| it.starts_with(JOURNAL)) {
-            service.locations.retain(|location| location.starts_with(JOURNAL));
+        for service in &operands.services {
+            print_stderr(&format!("reading {service}: {}", service.locations.join(", ")));
         }
-        operands.services.push(service);
+        let (mut rotated, mut named) = (operands.service_locations(), operands.paths);
+        if args.as_service {
+            rotated.append(&mut named);
+        }
+        let problems = services::remove_unreadable(&mut rotated);
+        problems.iter().for_each(|problem| print_stderr(problem));
+        named.extend(services::without_repeats(&rotated, &named));
+        Failure::check_status(u8::from(named.is_empty()))?;
+        Ok(Self {
+            locations: named,
+            rotated,
+            is_incomplete: !problems.is_empty(),
+        })
     }
-    Ok(operands)
 }

@@ -15,20 +15,20 @@ use std::{
 use qd_command::{
     Cli, Failure, ResultExt,
     output::{self, print_stderr},
-    pane::{list_setting, open_tool, tool_shortage},
+    pane::{open_tool, tool_shortage},
     time::TimeArg,
 };
 use qd_logs_view::Pattern;
+use qd_pane::service_logs::{Service, ServiceKind};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
     args::{InputArgs, OutputFormat, QueryArgs, ReadingArgs},
-    input::EXIT_INCOMPLETE,
-    operands::{self, Operands},
+    operands,
     show_args::{ShowArgs, TailLength},
     view,
 };
-use crate::services;
+use crate::services::{self, Operands};
 
 /// The number of entries that tail and `journalctl --follow` start with.
 const DEFAULT_TAIL: usize = 10;
@@ -62,29 +62,25 @@ pub(super) fn run(cli: &Cli, mut args: ShowArgs) -> Result<(), Failure> {
     if args.boot {
         start_at_boot(&mut args)?;
     }
-    // The session's pane also finds the logs of root's processes.
-    if let ([name], []) = (&*args.paths, &*args.unit)
-        && is_full_screen
-        && !name.contains(['/', '.'])
-        && name != "-"
-        && std::fs::metadata(name).is_err()
-        && qd_command::service::has_root_view()
+    if is_full_screen
+        && args.unit.is_empty()
+        && let Some(name) = operands::name_for_root_view(&args.paths)
     {
         let mut settings = view::reading_settings(&args.reading)?;
         settings.extend([("service", Some(name.clone())), ("filter", filter_text(&args)?)]);
         return open_tool(cli, "logs", &settings);
     }
-    let mut operands = operands::resolve(cli, &args.paths, &args.unit)?;
+    let mut operands = operands::resolve_for_show(cli, &args.paths, &args.unit)?;
     if args.paths.is_empty() && args.unit.is_empty() {
-        operands.paths = if has_piped_input(is_full_screen) {
-            vec!["-".to_owned()]
+        if has_piped_input(is_full_screen) {
+            operands.paths.push("-".to_owned());
         } else if args.selects_entries() {
-            system_logs()?
+            operands.services.push(system_logs()?);
         } else if is_full_screen {
             return open_tool(cli, "logs", &[("services", Some("true".to_owned()))]);
         } else {
             return super::list::run(cli, &Default::default(), args.format());
-        };
+        }
     }
     if is_full_screen {
         open(cli, &args, &operands)
@@ -123,7 +119,7 @@ fn has_piped_input(is_full_screen: bool) -> bool {
     matches!(kind, Ok(FileType::Fifo | FileType::RegularFile))
 }
 
-fn system_logs() -> Result<Vec<String>, Failure> {
+fn system_logs() -> Result<Service, Failure> {
     let mut locations = crate::pane::system_locations();
     if locations.is_empty() && qd_pane::service_logs::has_journal() {
         locations.push(services::JOURNAL.to_owned());
@@ -133,8 +129,12 @@ fn system_logs() -> Result<Vec<String>, Failure> {
             "no journal or readable system log was found: name a file or a service; `qd logs` lists them",
         ));
     }
-    print_stderr(&format!("reading {}", locations.join(", ")));
-    Ok(locations)
+    let name = if locations == [services::JOURNAL] {
+        "journal"
+    } else {
+        "logs"
+    };
+    Ok(Service::new(ServiceKind::System, name, locations))
 }
 
 /// Returns the flags that select entries as one filter.
@@ -179,9 +179,7 @@ fn remove_repeats(locations: &mut Vec<String>) {
 
 fn open(cli: &Cli, args: &ShowArgs, operands: &Operands) -> Result<(), Failure> {
     let (mut settings, filter) = (view::reading_settings(&args.reading)?, filter_text(args)?);
-    let mut names = Vec::from_iter(operands.services.iter().map(ToString::to_string));
-    let mut locations = Vec::from_iter(operands.services.iter().flat_map(|service| service.locations.clone()));
-    let mut spools = Vec::new();
+    let (mut names, mut locations, mut spools) = (operands.service_names(), Vec::new(), Vec::new());
     for path in &operands.paths {
         let (name, input) = if path == "-" && io::stdin().is_terminal() {
             return Err(Failure::usage("cannot view standard input: it is a terminal"));
@@ -208,48 +206,39 @@ fn open(cli: &Cli, args: &ShowArgs, operands: &Operands) -> Result<(), Failure> 
         rustix::stdio::dup2_stdin(io::stdout()).context("cannot read the terminal")?;
     }
     remove_repeats(&mut locations);
-    settings.extend([
-        ("service", list_setting(&names, ", ")),
-        ("path", list_setting(&locations, "\n")),
-        ("filter", filter),
-    ]);
+    settings.extend(view::source_settings(&names, operands, locations));
+    settings.push(("filter", filter));
     open_tool(cli, "logs", &settings)
 }
 
-fn print(cli: &Cli, args: ShowArgs, operands: Operands) -> Result<(), Failure> {
-    let (mut paths, mut problems) = (operands.paths, Vec::new());
-    for mut service in operands.services {
-        print_stderr(&format!("reading {service}: {}", service.locations.join(", ")));
-        problems.extend(services::remove_unreadable(&mut service.locations));
-        paths.extend(service.locations);
-    }
-    problems.iter().for_each(|problem| print_stderr(problem));
-    Failure::check_status(u8::from(paths.is_empty()))?;
-    remove_repeats(&mut paths);
+fn print(cli: &Cli, args: ShowArgs, mut operands: Operands) -> Result<(), Failure> {
+    remove_repeats(&mut operands.paths);
+    let is_only_stdin = operands.paths == ["-"] && operands.services.is_empty();
     let tail = match args.tail {
         Some(TailLength::Last(count)) => Some(count),
         None if args.pager_end => Some(PAGER_END_TAIL),
-        None if args.follow && !args.time.is_set() && paths != ["-"] => Some(DEFAULT_TAIL),
+        None if args.follow && !args.time.is_set() && !is_only_stdin => Some(DEFAULT_TAIL),
         _ => None,
     };
     let query = QueryArgs {
         output: args.format(),
         input: InputArgs {
-            paths,
+            paths: args.paths,
             filter: args.filter,
             filter_out: Vec::new(),
             grep: args.grep,
             level: args.level.map(|level| level.to_string()),
             time: args.time,
             original_path: None,
+            as_service: false,
+            operands: Some(operands),
         },
         follow: args.follow,
         tail,
         reading: args.reading,
         ..QueryArgs::default()
     };
-    super::query::run(cli, &query)?;
-    Failure::check_status(if problems.is_empty() { 0 } else { EXIT_INCOMPLETE })
+    super::query::run(cli, &query)
 }
 
 /// Hands `--kernel` to the kernel's pane or command, which only have the current boot.

@@ -15,16 +15,27 @@ use rustix::{
     io::Errno,
 };
 
-use super::args::{ReadingArgs, ViewArgs};
+use super::{
+    args::{ReadingArgs, ViewArgs},
+    operands,
+};
+use crate::services::{self, Operands};
 
 const SPOOL_LIMIT: u64 = 4 << 30;
 const NOTICE_BYTES: u64 = 256;
 
 pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     let (mut settings, filter) = (reading_settings(&a.reading)?, filter_setting(&a.filter, &a.time)?);
+    let (names, operands) = match operands::name_for_root_view(&a.paths) {
+        Some(name) => (vec![name.clone()], Operands::default()),
+        None => {
+            let operands = operands::resolve(cli, &a.paths)?;
+            (operands.service_names(), operands)
+        }
+    };
     let mut paths = Vec::new();
     let mut copying = None;
-    for p in &a.paths {
+    for p in &operands.paths {
         paths.push(if p == "-" {
             let (path, copy) = spool(CopyMode::new(&a.reading))?;
             copying = Some(copy);
@@ -33,17 +44,29 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
             location(cli, p)?
         });
     }
-    settings.extend([
-        ("path", pane::list_setting(&paths, "\n")),
-        ("filter", filter),
-        ("view", a.view.clone()),
-    ]);
+    settings.extend(source_settings(&names, &operands, paths));
+    settings.extend([("filter", filter), ("view", a.view.clone())]);
     pane::open(cli, "logs", &settings, None, a.direction.as_deref())?;
     // Inside a session `open` returns immediately, but this process must keep copying standard input.
     if let Some(copying) = copying.filter(|_| session::current_session().is_some()) {
         let _panicked = copying.join();
     }
     Ok(())
+}
+
+/// Returns the settings of a pane that shows the operands' services and the `named` locations, under these names.
+pub(super) fn source_settings(
+    names: &[String],
+    operands: &Operands,
+    named: Vec<String>,
+) -> [(&'static str, Option<String>); 3] {
+    let rotated = operands.service_locations();
+    let locations = [services::without_repeats(&rotated, &named), named].concat();
+    [
+        ("service", pane::list_setting(names, ", ")),
+        ("path", pane::list_setting(&locations, "\n")),
+        ("rotated", pane::list_setting(&rotated, "\n")),
+    ]
 }
 
 /// Checks the flags for reading, and returns them as a pane's settings.

@@ -68,7 +68,7 @@ const TEMPLATE: PaneTemplate = PaneTemplate {
         Field::new(
             "path",
             FieldKind::Path,
-            "A file, directory, glob or URL: /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path, opensearch://host:9200/logs-*. Default: the machine's logs",
+            "A service, file, directory, glob or URL: nginx, /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path, opensearch://host:9200/logs-*. Default: the machine's logs",
         ),
         Field::new(
             "filter",
@@ -89,6 +89,7 @@ pub(crate) const KIND: PaneKind = {
         "line",
         "path#",
         "paths",
+        "rotated",
         "service",
         "services",
         "timezone",
@@ -176,11 +177,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         return service_list::open(context, spec);
     }
     let options = log_options(&context.session.logs, |key| spec.args.get(key).map(String::as_str)).map_err(Refused)?;
-    let mut locations = sources::locations(spec);
-    let service = spec
-        .args
-        .get("service")
-        .map(|name| service::ServiceState::new(name, std::mem::take(&mut locations)));
+    let requested = sources::RequestedLogs::resolve(context.fronts, spec).map_err(refused)?;
+    let mut locations = requested.locations;
+    let service = (requested.label).map(|name| service::ServiceState::new(&name, std::mem::take(&mut locations)));
     let is_default = locations.is_empty() && service.is_none() && context.replay.is_none();
     let follows_findings = culprit::is_requested(spec)? && service.is_none();
     if is_default && follows_findings {
@@ -195,6 +194,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         fronts: context.fronts,
         bus: Arc::clone(context.bus),
         limits_journals: is_companion,
+        rotated: requested.rotated,
         has_user_format: crate::store::has_user_format(&context.session.logs, option(spec, "format")),
     };
     let mut opened = sources::open_all(&locations, &options, &source_context);

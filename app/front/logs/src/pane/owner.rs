@@ -60,6 +60,8 @@ fn named_by(location: &str) -> Option<SelectedService> {
 pub(super) fn service_of(label: Option<&str>, locations: &[String]) -> Option<SelectedService> {
     let mut streams = locations.iter().filter(|location| is_location(location));
     let (first, has_several) = (streams.next(), streams.next().is_some());
+    // The names of several services are joined by commas.
+    let has_several = has_several || label.is_some_and(|label| label.contains(", "));
     let label = label.map(|label| label.split_once('/').unwrap_or(("program", label)));
     match (label, first) {
         _ if has_several => None,

@@ -1,6 +1,7 @@
 //! The option `service "NAME"`: the pane opens those logs of a unit, container or program that it can read.
 //!
-//! With `path` as well, the name is not looked up and only labels these logs.
+//! With `path` as well, the name is not looked up and only labels these logs. The option `rotated` then lists those
+//! whose rotated files are read too.
 
 use std::{
     sync::Arc,
@@ -125,6 +126,11 @@ impl LogView {
         (service.name, service.problems) = (found.name, found.problems);
         if found.readable == service.opened || self.job.is_some() {
             return Ok(());
+        }
+        if service.given.is_empty() {
+            let rotated = &mut self.feeds.context.rotated;
+            rotated.retain(|location| !service.opened.contains(location));
+            rotated.extend_from_slice(&found.readable);
         }
         let added = self
             .locations

@@ -3,6 +3,7 @@
 //! Only a draw starts a refresh, so a hidden pane does no work.
 
 use std::{
+    collections::HashSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -10,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::{Wake, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Column, Detail, Line, Row, Tab, View, field,
+    ActionSpec, Column, Detail, Line, Marks, Row, Tab, View, field,
     format::{clock, plural, severity_role},
     guard::Access,
     line,
@@ -58,6 +59,7 @@ const COLUMNS: &[Column] = &[
         .up_to(400),
 ];
 const TABS: &[Tab] = &[Tab::table("Services", COLUMNS)];
+const NO_SERVICE: &str = "no service is selected";
 
 type Context = qd_kit::Context<ServiceList>;
 
@@ -65,6 +67,8 @@ type Context = qd_kit::Context<ServiceList>;
 enum Action {
     OpenLog,
     OpenErrors,
+    Mark,
+    MarkRange,
     Refresh,
 }
 
@@ -84,6 +88,10 @@ struct ServiceList {
     call: Option<BlockingCall<Refresh>>,
     due: Instant,
     rows: Vec<Arc<ServiceRow>>,
+    /// The keys of the marked rows.
+    marks: HashSet<String>,
+    /// The key of the row that was marked last, where a range starts.
+    anchor: Option<String>,
     gaps: Vec<String>,
     refreshed_at: Option<Instant>,
     version: u64,
@@ -107,6 +115,8 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
         call: None,
         due: Instant::now(),
         rows: Vec::new(),
+        marks: HashSet::new(),
+        anchor: None,
         gaps: Vec::new(),
         refreshed_at: None,
         version: 0,
@@ -182,8 +192,62 @@ impl ServiceList {
         let pause = (refresh.finished - refresh.started) * PAUSE_FACTOR;
         self.due = refresh.finished + pause.clamp(REFRESH_INTERVAL, MAX_REFRESH_INTERVAL);
         self.rows = refresh.rows.into_iter().map(Arc::new).collect();
+        let keys = self.rows.iter().map(|row| row_key(row));
+        self.marks = keys.filter(|key| self.marks.contains(key)).collect();
         (self.gaps, self.call, self.refreshed_at) = (refresh.gaps, None, Some(refresh.finished));
         self.version += 1;
+    }
+
+    /// Opens the logs of the marked services merged, or without marks those of the selected one.
+    fn open_logs(&self, filter: &str, cx: &mut Context) -> Result<(), String> {
+        let marked = cx.rows().iter().filter(|row| row.is_marked);
+        let mut services = Vec::from_iter(marked.map(|row| row.item.service.clone()));
+        if services.is_empty() {
+            services.push(cx.selected().ok_or(NO_SERVICE)?.service.clone());
+        }
+        let mut locations = Vec::from_iter(services.iter().flat_map(|service| service.locations.clone()));
+        let mut seen = HashSet::new();
+        locations.retain(|location| seen.insert(location.clone()));
+        let label = Vec::from_iter(services.iter().map(ToString::to_string)).join(", ");
+        let paths = locations.join("\n");
+        let mut spec = pane_spec(
+            "logs",
+            &[
+                ("service", &label),
+                ("path", &paths),
+                ("rotated", &paths),
+                ("filter", filter),
+            ],
+        );
+        spec.args.retain(|_, value| !value.is_empty());
+        let tab = match &services[..] {
+            [only] => plain(&only.name),
+            all => plural(all.len() as u64, "service"),
+        };
+        cx.emit(new_tab(tab, spec));
+        Ok(())
+    }
+
+    fn toggle_mark(&mut self, cx: &Context) -> Result<(), String> {
+        let key = cx.selected_row().ok_or(NO_SERVICE)?.key.clone();
+        if !self.marks.remove(&key) {
+            self.marks.insert(key.clone());
+        }
+        self.anchor = Some(key);
+        self.version += 1;
+        Ok(())
+    }
+
+    fn mark_range(&mut self, cx: &Context) -> Result<(), String> {
+        let selected = cx.selected_index();
+        let anchor = cx.rows().iter().position(|row| Some(&row.key) == self.anchor.as_ref());
+        let anchor = anchor.filter(|_| !self.marks.is_empty()).unwrap_or(selected);
+        let range = cx.rows().get(selected.min(anchor)..=selected.max(anchor));
+        self.marks
+            .extend(range.ok_or(NO_SERVICE)?.iter().map(|row| row.key.clone()));
+        self.anchor = cx.selected_row().map(|row| row.key.clone());
+        self.version += 1;
+        Ok(())
     }
 
     fn unreadable(&self) -> usize {
@@ -205,34 +269,37 @@ impl View for ServiceList {
     }
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let on_row = |keys, label, action| {
-            ActionSpec::new(keys, label, action).require(cx.selected().is_some(), "no service is selected")
-        };
+        let on_row =
+            |keys, label, action| ActionSpec::new(keys, label, action).require(cx.selected().is_some(), NO_SERVICE);
+        let listed = cx.rows().iter().filter(|row| row.is_marked).count();
+        let marks = Marks::new(self.marks.len(), listed, cx);
         vec![
-            on_row("Enter, l", "open its logs", Action::OpenLog).hint("open"),
-            on_row("E", "open only its errors", Action::OpenErrors).hint("errors"),
+            on_row("Enter, l", "open its logs, merged for marked rows", Action::OpenLog)
+                .hint("open")
+                .on_marked_rows(marks),
+            on_row("E", "open only its errors, merged for marked rows", Action::OpenErrors)
+                .hint("errors")
+                .on_marked_rows(marks),
+            on_row("Space", "mark or unmark the row", Action::Mark).hint("mark"),
+            on_row("V", "mark the range from the last mark", Action::MarkRange),
             ActionSpec::new("r", "refresh the services", Action::Refresh),
         ]
     }
 
     fn access(&self, action: &Action) -> Option<Access> {
         Some(match action {
-            Action::OpenLog | Action::OpenErrors | Action::Refresh => Access::Read,
+            Action::OpenLog | Action::OpenErrors | Action::Mark | Action::MarkRange | Action::Refresh => Access::Read,
         })
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        let filter = match action {
-            Action::Refresh => return self.restart(cx),
-            Action::OpenLog => "",
-            Action::OpenErrors => "level:>=error",
-        };
-        let service = cx.selected().ok_or("no service is selected")?.service.clone();
-        let (name, paths) = (service.to_string(), service.locations.join("\n"));
-        let mut spec = pane_spec("logs", &[("service", &name), ("path", &paths), ("filter", filter)]);
-        spec.args.retain(|_, value| !value.is_empty());
-        cx.emit(new_tab(plain(&service.name), spec));
-        Ok(())
+        match action {
+            Action::OpenLog => self.open_logs("", cx),
+            Action::OpenErrors => self.open_logs("level:>=error", cx),
+            Action::Mark => self.toggle_mark(cx),
+            Action::MarkRange => self.mark_range(cx),
+            Action::Refresh => self.restart(cx),
+        }
     }
 
     fn restart(&mut self, _: &mut Context) -> Result<(), String> {
@@ -265,11 +332,25 @@ impl View for ServiceList {
         let selected = super::owner::service_of(Some(&row.service.to_string()), &row.service.locations)?;
         let error = row.activity.last_error.as_ref().map(|error| error.message.clone());
         let selected = selected.with_message(error.unwrap_or_default());
-        Some(selected.with_own_key(ServiceVerb::Logs, "Enter"))
+        // With marks, Enter opens the marked rows instead.
+        Some(if self.marks.is_empty() {
+            selected.with_own_key(ServiceVerb::Logs, "Enter")
+        } else {
+            selected
+        })
+    }
+
+    fn back(&mut self, _: &mut Context) -> bool {
+        self.version += 1;
+        !std::mem::take(&mut self.marks).is_empty()
     }
 
     fn rows(&self, _: usize) -> Vec<Row<Self::Item>> {
-        self.rows.iter().map(table_row).collect()
+        let mut rows = Vec::from_iter(self.rows.iter().map(table_row));
+        for row in &mut rows {
+            row.is_marked = self.marks.contains(&row.key);
+        }
+        rows
     }
 
     fn rows_version(&self, _: usize) -> Option<u64> {
@@ -342,6 +423,7 @@ impl View for ServiceList {
         };
         let failing = self.rows.iter().filter(|row| row.has_errors()).count();
         let mut parts = vec![plural(self.rows.len() as u64, "service")];
+        parts.extend((!self.marks.is_empty()).then(|| format!("{} marked", self.marks.len())));
         parts.extend((failing > 0).then(|| format!("{failing} with errors")));
         parts.extend((self.unreadable() > 0).then(|| format!("{} unreadable", self.unreadable())));
         parts.extend((age > MAX_ROW_AGE).then(|| format!("as of {} ago", qd_pane::view::age_text(age))));
@@ -377,6 +459,7 @@ impl SessionHooks for ServiceList {
     fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
         // Nothing that was read as root may stay.
         (self.call, self.rows, self.gaps, self.refreshed_at) = Default::default();
+        self.marks.clear();
         self.version += 1;
         self.restart(cx).map_err(Refused)
     }

@@ -13,13 +13,14 @@ use qd_kit::format::plural;
 use qd_logs_elasticsearch::Location;
 use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, plain};
 use qd_mux::PaneSpec;
-use qd_pane::{Fronts, view::new_pane};
+use qd_pane::{Fronts, base_dir, option, view::new_pane};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use super::{
     Context, Fallible, LogView, NO_LINE, containers, navigate::Navigation, publish::Publisher, stores::StoreFeeds,
     view_state::add_filter,
 };
+use crate::services::{self, LookupError, Operands};
 
 const MAX_LIVE_RECORDS: usize = 100_000;
 const MAX_QUEUED_RECORDS: usize = 2000;
@@ -34,6 +35,8 @@ pub(super) struct SourceContext {
     /// Whether only the last entries of a unit's journal are read, because no user has turned to it.
     pub(super) limits_journals: bool,
     pub(super) has_user_format: bool,
+    /// The locations whose rotated files are read too, because they are a service's.
+    pub(super) rotated: Vec<String>,
 }
 
 /// The tasks that copy other panes' records and containers' logs into the view. Dropping the last clone stops them.
@@ -68,16 +71,48 @@ impl Feeds {
     }
 }
 
-/// Returns the locations in the options `path`, `paths`, `path2` and so on, one per line.
-pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
+/// The logs that a pane's options name.
+pub(super) struct RequestedLogs {
+    pub(super) locations: Vec<String>,
+    /// The locations whose rotated files are read too.
+    pub(super) rotated: Vec<String>,
+    /// The option `service`, or else the services among the paths.
+    pub(super) label: Option<String>,
+}
+
+impl RequestedLogs {
+    /// Looks up the paths that are names of services. It may block.
+    pub(super) fn resolve(fronts: Fronts, spec: &PaneSpec) -> Result<Self, LookupError> {
+        let operands = Operands::resolve(fronts, &base_dir(spec), &path_lines(spec), &[])?;
+        let resolve = |path: &str| absolute(path, spec.cwd.as_deref());
+        let named = Vec::from_iter(operands.paths.iter().map(|path| resolve(path)));
+        let mut rotated = operands.service_locations();
+        let locations = [services::without_repeats(&rotated, &named), named].concat();
+        rotated.extend(option(spec, "rotated").unwrap_or_default().lines().map(resolve));
+        let names = (!operands.services.is_empty()).then(|| operands.service_names().join(", "));
+        Ok(Self {
+            locations,
+            rotated,
+            label: spec.args.get("service").cloned().or(names),
+        })
+    }
+}
+
+/// Returns the lines of the options `path`, `paths`, `path2` and so on.
+fn path_lines(spec: &PaneSpec) -> Vec<String> {
     let is_suffix = |suffix: &str| suffix == "s" || suffix.bytes().all(|c| c.is_ascii_digit());
     let mut options = Vec::from_iter(&spec.args);
     options.retain(|(name, _)| name.strip_prefix("path").is_some_and(is_suffix));
     // The stable sort keeps names of one length in alphabetical order.
     options.sort_by_key(|(name, _)| name.len());
     let lines = options.iter().flat_map(|(_, text)| text.lines());
-    let paths = lines.filter(|line| !line.is_empty());
-    paths.map(|path| absolute(path, spec.cwd.as_deref())).collect()
+    lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+/// Returns those lines as absolute paths and URLs, without looking for services.
+pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
+    let lines = path_lines(spec);
+    lines.iter().map(|path| absolute(path, spec.cwd.as_deref())).collect()
 }
 
 /// Returns the journal if the user or the root view may read the system's, or else `/var/log`.
@@ -117,6 +152,12 @@ pub(super) fn open_all(locations: &[String], options: &Options, context: &Source
     for location in locations {
         open_one(&view, location, &feeds)?;
     }
+    if !locations.is_empty() {
+        let mut rotated = context.rotated.clone();
+        // The look-up of the service reports these.
+        services::remove_unreadable(&mut rotated);
+        services::add_rotations(&view, &rotated, &qd_kit::now());
+    }
     Ok((view, feeds))
 }
 
@@ -149,7 +190,19 @@ pub(super) fn exit_message(source: &SourceState) -> Option<String> {
     Some(format!("{}: {exit}{cause}", source.name))
 }
 
+/// The result of adding a path, a URL or a service to an open pane.
+#[derive(Default)]
+struct AddedLogs {
+    locations: Vec<String>,
+    /// The locations whose rotated files are read too.
+    rotated: Vec<String>,
+    source_count: usize,
+    /// Why logs of the service were left out.
+    problems: Vec<String>,
+}
+
 impl LogView {
+    /// Adds a path, a URL or the logs of a service.
     pub(super) fn add_source(&mut self, text: &str, cx: &mut Context) -> Fallible {
         let is_path = !is_location(text) && text != "-";
         let location = if is_path {
@@ -157,17 +210,38 @@ impl LogView {
         } else {
             absolute(text, self.base_dir.to_str())
         };
-        let (logs, feeds, added) = (self.logs.clone(), self.feeds.clone(), location.clone());
-        let locations = vec![location.clone()];
-        let open = move |_: &[String]| open_one(&logs, &added, &feeds);
-        self.start_opening(locations, open, |view, count, cx| {
-            let count = count?;
+        let word = if text.starts_with('~') { &location } else { text }.to_owned();
+        let (logs, feeds) = (self.logs.clone(), self.feeds.clone());
+        let (base, shown) = (self.base_dir.clone(), self.locations.clone());
+        let open = move |requested: &[String]| {
+            let operands = Operands::resolve(feeds.context.fronts, &base, &[word], &[])?;
+            let mut added = AddedLogs {
+                rotated: operands.service_locations(),
+                ..AddedLogs::default()
+            };
+            added.problems = services::remove_unreadable(&mut added.rotated);
+            added.locations = if operands.services.is_empty() {
+                requested.to_vec()
+            } else {
+                services::without_repeats(&added.rotated, &shown)
+            };
+            for location in &added.locations {
+                added.source_count += open_one(&logs, location, &feeds)?;
+            }
+            services::add_rotations(&logs, &added.rotated, &qd_kit::now());
+            Ok(added)
+        };
+        self.start_opening(vec![location], open, |view, added, cx| {
+            let mut added = added?;
             view.nav.is_indexed = false;
             view.follower = None;
-            if !view.locations.contains(&location) {
-                view.locations.push(location);
+            added.locations.retain(|location| !view.locations.contains(location));
+            view.locations.extend(added.locations);
+            view.feeds.context.rotated.extend(added.rotated);
+            if !added.problems.is_empty() {
+                return Err(added.problems.join("; ").into());
             }
-            cx.info(format!("opened {}", plural(count as u64, "source")));
+            cx.info(format!("opened {}", plural(added.source_count as u64, "source")));
             Ok(())
         })?;
         self.await_opening(cx)
@@ -363,6 +437,7 @@ mod tests {
             bus,
             limits_journals: false,
             has_user_format: false,
+            rotated: Vec::new(),
         }
     }
 

@@ -8,8 +8,14 @@ pub(super) const UNREAD_NOTICE: &str = "earlier lines are not read yet; Home rea
 
 impl LogView {
     /// Reads all lines for a user or script that works with the pane, unless the pane has chosen the logs by itself.
+    /// A service may have weeks of archives, so those wait for a filter.
     pub(super) fn index_chosen_logs(&self) {
-        if self.follower.is_none() && self.companion.is_none() {
+        if self.follower.is_some() || self.companion.is_some() {
+            return;
+        }
+        if self.filter_text().is_empty() {
+            self.logs.index_without_rotations();
+        } else {
             self.logs.index_all();
         }
     }
@@ -30,7 +36,9 @@ impl LogView {
             return;
         }
         let is_beyond_tail = screen.rows.iter().any(|row| self.logs.is_before_tail(row.pos));
-        if is_beyond_tail || screen.at_start || screen.pending {
+        let first_time = screen.rows.iter().find_map(|row| row.time);
+        let lacks_rotations = first_time.is_some_and(|time| self.logs.has_closed_rotations_at(time));
+        if is_beyond_tail || lacks_rotations || screen.at_start || screen.pending {
             self.logs.index_all();
         }
     }

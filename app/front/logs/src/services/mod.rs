@@ -1,21 +1,21 @@
 //! The services of this machine: their logs, their names and their rates of errors. Everything here can block.
 
+mod files;
 mod monitor;
 mod names;
+mod operands;
 mod system;
 
-use std::path::Path;
-
+pub(crate) use files::{add_rotations, remove_unreadable, without_repeats};
 pub(crate) use monitor::{Monitor, ServiceRow};
 pub(crate) use names::{LookupError, lookup};
+pub(crate) use operands::Operands;
 use qd_command::{Failure, ServiceLogLookup};
-use qd_logs_view::is_location;
 use qd_pane::{
     Fronts,
     service_logs::{LogReader, ServiceCatalog, ServiceFinder},
 };
 pub(crate) use qd_service_logs::JOURNAL;
-use qd_service_logs::{OpenLog, check_mount, describe_error};
 
 pub(crate) const LOOKUP: ServiceLogLookup = ServiceLogLookup::new(|fronts, name| {
     let service = lookup(&discover(fronts), name).map_err(Failure::usage)?;
@@ -42,23 +42,4 @@ pub(crate) fn discover(fronts: Fronts) -> ServiceCatalog {
 pub(crate) fn reader(fronts: Fronts, location: &str) -> Option<&'static LogReader> {
     let (scheme, _) = location.split_once("://")?;
     fronts.extensions::<LogReader>().find(|reader| reader.scheme == scheme)
-}
-
-/// Removes the files that cannot be opened, and returns a message for each.
-pub(crate) fn remove_unreadable(locations: &mut Vec<String>) -> Vec<String> {
-    let mut problems = Vec::new();
-    locations.retain(|location| {
-        let path = Path::new(location);
-        let is_directory = || check_mount(path).is_ok() && qd_root::files::list(path).is_ok();
-        let error = (!is_location(location) && !is_directory())
-            .then(|| OpenLog::open_for_user(path).err())
-            .flatten();
-        problems.extend(
-            error
-                .iter()
-                .map(|error| format!("cannot open {location}: {}", describe_error(error))),
-        );
-        error.is_none()
-    });
-    problems
 }

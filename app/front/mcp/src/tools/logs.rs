@@ -135,7 +135,9 @@ impl Source {
         let filtered = with_options(command, arguments, &["filter", "since", "until"]);
         // The user's rules choose a log's format, time zone and encoding by its path.
         let named = filtered.option("original-path", self.file.as_ref().map(|file| file.path.as_str()));
-        named.args(["--json", "--"]).args(&self.locations)
+        // The command gets a service's files and not its name, which a file in its directory could have too.
+        let complete = named.args(self.file.is_none().then_some("--as-service"));
+        complete.args(["--json", "--"]).args(&self.locations)
     }
 }
 

@@ -90,6 +90,7 @@ impl Follower {
             .map(|cursor| (cursor.source.id, Arc::clone(&cursor.index)))
             .collect();
         view.wait_for_history(started);
+        view.put_ended_streams_in_order()?;
         self.update_cursors(Instant::now());
         let mut walk = EntryWalk::new(view.shared());
         // What was written to files during the wait is new.

@@ -52,12 +52,13 @@ fn newest_first_file_is_merged_and_tailed_in_order() {
 }
 
 #[test]
-fn lone_pipe_keeps_its_order_with_a_notice() {
+fn lone_pipe_keeps_its_order_until_it_is_tailed() {
     let text = String::from_iter((0..5).rev().map(|n| entry(n, "api")));
     let view = View::for_queries(Options::default()).unwrap();
     view.add_reader("-", Box::new(std::io::Cursor::new(text))).unwrap();
-    assert_eq!(tail(&view, 1).join("\n") + "\n", entry(0, "api"));
+    assert!(entry(4, "api").starts_with(&*rows(&view)[0].text()));
     assert!(view.snapshot().problems().concat().contains("newest first"));
+    assert_eq!(tail(&view, 2).join("\n") + "\n", entry(3, "api") + &entry(4, "api"));
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod pairs;
 mod parallel;
 mod requests;
 mod retention;
+mod rotated_files;
 mod rotation;
 mod scanner;
 mod selection;
