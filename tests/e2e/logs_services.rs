@@ -126,7 +126,7 @@ fn every_log_command_takes_a_service_with_its_rotated_files() {
         ("logs query program/shop -f since:40h", "yesterday night morning"),
         ("logs query shop --until 20h --tail 1", "yesterday"),
         ("logs query shop --tail 1 -f ancient", "ancient"),
-        ("logs query shop --tail 1 -B 2", "yesterday night morning"),
+        ("logs query shop --tail 1 -g morning -B 2", "yesterday night morning"),
         ("logs query shop --follow --tail 3 -n 2", "yesterday night"),
     ] {
         assert_eq!(messages(&house.ok(&words(line))), expected, "{line}");
@@ -188,6 +188,7 @@ fn a_damaged_archive_is_reported_only_if_the_answer_needs_it() {
     for line in [
         "logs shop --since 29h",
         "logs shop -n 2",
+        "logs query shop --tail 1 -B 9",
         "logs stats shop -f since:29h",
     ] {
         house.ok(&words(line));
@@ -230,11 +231,10 @@ fn a_pane_opens_older_archives_on_request() {
     t.wait_text("(end only)");
     assert!(!t.text().contains("yesterday"));
     t.send("gg");
-    t.wait_gone("(end only)");
+    t.wait_text("out.log-20200101.gz  line 1");
     t.send("ocart\r");
     t.wait_text("opened 1 source");
     t.send("G");
-    t.wait_text("ancient");
     t.wait_text("basket");
 }
 

@@ -401,8 +401,9 @@ impl View {
         if count == 0 {
             return Ok(i64::MAX);
         }
+        // The context before a tail also ends at an earlier match, so one more is looked for.
         let tail = Selection {
-            tail: selection.tail,
+            tail: Some(count.saturating_add(usize::from(selection.before > 0))),
             before: selection.before,
             ..Selection::default()
         };
@@ -414,7 +415,7 @@ impl View {
             start = start.min(first.time.map_or(i64::MAX, |time| time.0));
             Ok(())
         })?;
-        let is_full = matches >= count && leading_context >= selection.before;
+        let is_full = matches > count || matches == count && leading_context >= selection.before;
         Ok(if is_full { start } else { i64::MIN })
     }
 

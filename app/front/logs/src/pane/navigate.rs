@@ -12,6 +12,8 @@ const SAMPLE_LINES: usize = 150;
 
 #[derive(Default)]
 pub(super) struct Navigation {
+    /// The line to which the user has jumped as the first one, while archives with earlier lines are being opened.
+    pub(super) provisional_start: Option<Pos>,
     pub(super) cursor: Option<Pos>,
     /// The index of the selected line among the visible ones.
     pub(super) cursor_row: usize,
@@ -128,8 +130,11 @@ impl LogView {
         let lines = scroll.rows(self.nav.height);
         match (scroll, self.nav.cursor) {
             (Scroll::Top, _) => {
+                let has_closed_archives = self.logs.has_closed_archives();
                 self.logs.index_all();
-                self.logs.start()?.into_iter().for_each(|pos| self.visit(pos));
+                let start = self.logs.start()?;
+                start.into_iter().for_each(|pos| self.visit(pos));
+                self.nav.provisional_start = start.filter(|_| has_closed_archives);
             }
             (Scroll::Bottom, _) => self.follow(),
             (_, Some(from)) if let Some(to) = self.logs.step(from, lines)? => {

@@ -30,6 +30,18 @@ impl LogView {
         }
     }
 
+    /// Completes a jump to the start once the archives are open, unless the user has moved since.
+    pub(super) fn complete_jump_to_start(&mut self) {
+        let is_open = self.snapshot().indexed;
+        if let Some(provisional) = self.nav.provisional_start.take_if(|_| is_open)
+            && self.nav.cursor == Some(provisional)
+            && !self.nav.is_following
+            && let Ok(Some(start)) = self.logs.start()
+        {
+            self.place_cursor(start);
+        }
+    }
+
     /// Reads all lines if the user has moved to the start of those that were read, or beyond it.
     pub(super) fn index_for_screen(&self, screen: &Screen) {
         if self.nav.is_following || !self.logs.has_postponed_lines() {

@@ -108,6 +108,7 @@ impl View for LogView {
         if !self.logs.has_postponed_lines() {
             self.nav.track_indexing(&self.logs);
         }
+        self.complete_jump_to_start();
         // A replay's lines are indexed after its cursor has been set.
         if self.is_replayed && self.nav.track_replay(self.logs.snapshot().lines) {
             self.go_to_time_cursor(cx.time());
