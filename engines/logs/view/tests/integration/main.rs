@@ -19,6 +19,7 @@ mod pairs;
 mod parallel;
 mod requests;
 mod retention;
+mod rotated_files;
 mod rotation;
 mod scanner;
 mod selection;
