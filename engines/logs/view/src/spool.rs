@@ -23,7 +23,7 @@ static PENDING_BYTES: AtomicUsize = AtomicUsize::new(0);
 /// Append-only bytes with one writer and any number of readers.
 #[derive(Debug)]
 pub(crate) struct Spool {
-    dir: PathBuf,
+    pub dir: PathBuf,
     file: OnceLock<File>,
     state: RwLock<SpoolState>,
 }

@@ -418,7 +418,12 @@ pub(crate) fn backlog_limit(limit: u64) -> u64 {
 pub fn copy_as_lines(input: Box<dyn Read + Send>, output: &mut dyn Write) -> io::Result<Option<String>> {
     let damage = Mutex::new(None);
     let report = |text| *damage.lock() = Some(text);
-    RecordReader::new(decode::open(input, None)?).copy(SourceSettings::default(), output, &report)?;
+    RecordReader::new(decode::open(input, None)?).copy(
+        SourceSettings::default(),
+        &std::env::temp_dir(),
+        output,
+        &report,
+    )?;
     Ok(damage.into_inner())
 }
 
@@ -464,7 +469,10 @@ impl SpoolWriter {
             spill.is_export.store(reader.is_export(), Ordering::Relaxed)
         });
         let report = |text| update_spill(&store, |spill| *spill.note.lock() = Some(text));
-        let error = reader.copy(records.unwrap_or_default(), self, &report).err()?;
+        let directory = self.spool.dir.clone();
+        let error = reader
+            .copy(records.unwrap_or_default(), &directory, self, &report)
+            .err()?;
         let total = self.total;
         let damage = || format!("input is truncated or damaged ({error}); only the first {total} bytes were read");
         Some(self.failure.take().unwrap_or_else(damage))

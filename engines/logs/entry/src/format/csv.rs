@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::fields::{Field, FieldValue, Parsed, typed_with_units};
 use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, Level, UNKNOWN, WARN};
-use super::{Lookup, Quick, Shape, http, message};
+use super::{Lookup, Quick, Shape, embedded, http, json, message};
 use crate::stamp::{self, Stamp, Zone};
 
 #[derive(Debug, Clone)]
@@ -65,6 +65,35 @@ pub(super) fn local_number(text: &str, mark: char) -> Option<f64> {
     Some(sign * format!("{}.{fraction}", groups.concat()).parse::<f64>().ok()?)
 }
 
+/// Returns whether a row has a value in a column. Kibana writes `-` for none.
+fn is_set(line: &[u8], row: &[Cell], column: usize) -> bool {
+    row.get(column)
+        .is_some_and(|cell| !matches!(&line[cell.span.clone()], b"" | b"-" | b"null"))
+}
+
+/// Returns the members of a cell that is a JSON object, under names such as `labels.app`.
+fn object_members<'a>(cell: &Field<'_>) -> Vec<Field<'a>> {
+    let FieldValue::Str(text) = &cell.value else {
+        return Vec::new();
+    };
+    let mut members = Vec::new();
+    json::flatten(text, &mut members);
+    let renamed = members.into_iter().map(|member| Field {
+        name: format!("{}.{}", cell.name, member.name).into(),
+        ..member.detach(text)
+    });
+    renamed.collect()
+}
+
+/// Returns the characters of a time that are the same in all rows.
+pub(super) fn time_shape(text: &[u8]) -> Vec<u8> {
+    // Some writers leave out a fraction that is zero, so a dot does not count.
+    text.iter()
+        .copied()
+        .filter(|c| !c.is_ascii_alphanumeric() && *c != b'.')
+        .collect()
+}
+
 /// The columns of a source, and the positions of those with a known meaning.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Columns {
@@ -77,7 +106,11 @@ pub(super) struct Columns {
     /// The parts of the date, if `time` has only the time of day.
     pub date: Range<usize>,
     pub time: Option<usize>,
+    /// The punctuation of the sampled times, which tells a row from a line in a quoted cell that starts with a time.
+    pub time_shapes: Vec<Vec<u8>>,
     pub level: Option<usize>,
+    /// The columns that give the level if `level` has none. The earlier one wins.
+    pub fallback_levels: Vec<usize>,
     /// The levels that the numbers from 0 stand for, if they are not syslog's.
     pub numbered_levels: &'static [String],
     pub status: Option<usize>,
@@ -129,6 +162,7 @@ impl Columns {
     }
 
     fn read_level(&self, text: &[u8]) -> Level {
+        let text = json::unquoted(json::unquoted(text));
         let name = match text {
             [digit @ b'0'..=b'9'] => self.numbered_levels.get(usize::from(*digit - b'0')),
             _ => None,
@@ -136,21 +170,27 @@ impl Columns {
         super::user::level(name.map_or(text, |name| name.as_bytes()))
     }
 
-    /// Returns the level that a row's message would have in a file.
-    fn wrapped_level(&self, line: &[u8], row: &[Cell]) -> Option<Level> {
-        let cell = row.get(self.message.filter(|_| self.has_wrapped_lines)?)?;
+    /// Returns the column of a row's message: the first of the candidates that is not empty.
+    fn message_column(&self, line: &[u8], row: &[Cell]) -> Option<usize> {
+        let mut candidates = self.message.iter().chain(&self.fallback_messages).copied();
+        candidates.find(|column| is_set(line, row, *column)).or(self.message)
+    }
+
+    /// Returns the time and the level that a row's message would have in a file.
+    fn wrapped(&self, line: &[u8], row: &[Cell]) -> Option<Quick> {
+        let cell = row.get(self.message_column(line, row).filter(|_| self.has_wrapped_lines)?)?;
         let mut text = Cow::Borrowed(&line[cell.span.clone()]);
         if cell.is_quoted && memchr(b'"', &text).is_some() {
             text = Cow::Owned(crate::decode::text(&text).replace("\"\"", "\"").into_bytes());
         }
-        let quick = message::wrapped(None, &text);
+        let mut quick = message::stored(&text);
         let status = || http::may_have_status(&text, 1).then(|| http::status(&text)).flatten();
-        match (quick.level, quick.shape) {
-            (..ERROR | UNKNOWN, Shape::Crash(_)) => Some(ERROR),
-            (UNKNOWN, _) => status().map(level::status),
-            (INFO | WARN, _) if status() >= Some(500) => Some(ERROR),
-            (stated, _) => Some(stated),
-        }
+        quick.level = match quick.level {
+            UNKNOWN => status().map_or(UNKNOWN, level::status),
+            INFO | WARN if status() >= Some(500) => ERROR,
+            stated => stated,
+        };
+        Some(quick)
     }
 
     pub(super) fn quick(&self, line: &[u8], following: &[u8]) -> Option<Quick> {
@@ -168,13 +208,22 @@ impl Columns {
             message.map_or(UNKNOWN, |text| header::level(text, LevelRule::Strict))
         };
         let known = |level: Level| (level != UNKNOWN).then_some(level);
-        let is_set = |column: &usize| row.get(*column).is_some_and(|cell| !cell.span.is_empty());
-        let stated = if self.error_if.iter().any(is_set) {
+        let stated = if self.error_if.iter().any(|column| is_set(&line, &row, *column)) {
             Some(ERROR)
         } else {
-            text(self.level).map(|text| self.read_level(text))
+            let mut fallbacks = self
+                .fallback_levels
+                .iter()
+                .filter_map(|column| level::word(text(Some(*column))?));
+            let own = text(self.level).map(|text| self.read_level(text));
+            own.and_then(known).or_else(|| fallbacks.next()).or(own)
         };
-        let level = crate::records::combined_level(stated.and_then(known), self.wrapped_level(&line, &row));
+        let wrapped = self.wrapped(&line, &row);
+        let level =
+            crate::records::combined_level(stated.and_then(known), wrapped.and_then(|quick| known(quick.level)));
+        let stamp = stamp.or(wrapped
+            .and_then(|quick| quick.stamp)
+            .filter(|stamp| self.time.is_none() && !stamp.is_weak));
         let level = match (level.or(stated).unwrap_or_else(in_message), status) {
             (UNKNOWN, Some(status)) => level::status(status),
             (INFO | WARN, Some(500..)) => ERROR,
@@ -187,13 +236,21 @@ impl Columns {
         })
     }
 
+    fn has_usual_time(&self, line: &[u8], row: &[Cell]) -> bool {
+        let shape = self
+            .time
+            .and_then(|column| row.get(column))
+            .map(|cell| time_shape(&line[cell.span.clone()]));
+        shape.is_some_and(|shape| self.time_shapes.contains(&shape)) && self.stamp(line, row).is_some()
+    }
+
     /// Reads a line that follows an open quote, and returns whether one is open after it. Returns `None` for a whole
     /// row with a time, so that a stray quote does not swallow the rows after it.
     pub(super) fn continue_cell(&self, line: &[u8]) -> Option<bool> {
         let row = self.row(line);
         let quote = closing_quote(line, 0);
         let is_closed = quote.is_some_and(|at| line.get(at + 1).is_none_or(|c| *c == self.delimiter));
-        if !is_closed && row.len() == self.names.len() && self.stamp(line, &row).is_some() {
+        if !is_closed && row.len() == self.names.len() && self.has_usual_time(line, &row) {
             return None;
         }
         Some(quote.is_none_or(|at| cells(&line[at + 1..], self.delimiter).any(|cell| cell.is_open)))
@@ -216,7 +273,14 @@ impl Columns {
     fn value<'a>(&self, line: &'a str, column: usize, cell: &Cell) -> FieldValue<'a> {
         match &line[cell.span.clone()] {
             "" => FieldValue::Null,
-            text if cell.is_quoted && text.contains('"') => FieldValue::Str(text.replace("\"\"", "\"").into()),
+            text if cell.is_quoted && text.contains('"') => {
+                let text = text.replace("\"\"", "\"");
+                // Datadog writes each value as a JSON string.
+                let decoded = self
+                    .has_wrapped_lines
+                    .then(|| serde_json::from_str::<String>(&text).ok());
+                FieldValue::Str(decoded.flatten().unwrap_or(text).into())
+            }
             text => {
                 let mark = self.decimal_marks.get(column).copied().flatten();
                 let number = mark.and_then(|mark| local_number(text, mark));
@@ -231,7 +295,10 @@ impl Columns {
         if row.last()?.is_open {
             return Some(Lookup::NeedsParse);
         }
-        let column = self.names.iter().position(|other| other == name)?;
+        let Some(column) = self.names.iter().position(|other| other == name) else {
+            // A cell may be a JSON object with that member.
+            return (self.has_wrapped_lines && name.contains('.')).then_some(Lookup::NeedsParse);
+        };
         let cell = row.get(column)?;
         Some(Lookup::Found(self.value(line, column, cell), &line[cell.span.clone()]))
     }
@@ -254,11 +321,10 @@ impl Columns {
             value: self.value(line, column, cell),
             span: Some(cell.span.clone()),
         }));
-        let is_set = |column: &usize| row.get(*column).is_some_and(|cell| !cell.span.is_empty());
-        let candidates = self.message.iter().chain(&self.fallback_messages);
-        let shown = candidates.copied().find(is_set).or(self.message);
-        let message = shown.and_then(|column| fields.get(column));
-        let parsed = Parsed {
+        let message = self
+            .message_column(line.as_bytes(), &row)
+            .and_then(|column| fields.get(column));
+        let mut parsed = Parsed {
             body: message.and_then(|field| field.span.clone()).unwrap_or(0..line.len()),
             unescaped: message.and_then(|field| match &field.value {
                 FieldValue::Str(Cow::Owned(text)) => Some(text.clone()),
@@ -266,6 +332,15 @@ impl Columns {
             }),
             fields,
         };
+        if self.has_wrapped_lines {
+            // The members of the message get their plain names below.
+            let others = parsed
+                .fields
+                .iter()
+                .filter(|cell| cell.span.as_ref() != Some(&parsed.body));
+            let members = Vec::from_iter(others.flat_map(object_members));
+            embedded::append(&mut parsed.fields, members);
+        }
         if self.has_wrapped_lines && self.message.is_some() {
             message::with_record(parsed, line)
         } else {

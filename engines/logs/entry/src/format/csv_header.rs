@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use super::csv::{Columns, cells, local_number};
+use super::csv::{Columns, cells, local_number, time_shape};
 use super::fields::{FieldValue, typed_with_units};
 use super::level::{self, UNKNOWN};
+use super::ranking::{self, Rank};
 use super::{Family, Format, SampleLine, message};
-use crate::records::catalog::{CATALOG, is_named};
+use crate::records::catalog::{CATALOG, has_word, is_listed, is_named};
 use crate::stamp::{self, Missing, Stamp};
 
 /// The number of lines that may precede the header.
@@ -60,6 +61,27 @@ fn is_name(text: &str) -> bool {
         && stamp::parse(text.as_bytes()).is_none()
 }
 
+/// Returns whether a row's cells are names. Beside a time's name, a few may have a store's punctuation, as in
+/// `labels."k8s-pod/app"` and `items{}.id`.
+fn are_names(row: &[String]) -> bool {
+    let filled = || row.iter().filter(|text| !text.is_empty());
+    let odd = || filled().filter(|text| !is_name(text));
+    let is_dotted_name = |text: &String| text.starts_with(char::is_alphabetic) && !text.contains([' ', '=', '\t', ';']);
+    let has_time_name = || filled().any(|text| is_listed(text, &CATALOG.names.time));
+    odd().count() == 0 || has_time_name() && odd().all(is_dotted_name) && odd().count() * 2 < filled().count()
+}
+
+/// Returns whether the first line is the header of a table that has only messages.
+fn is_single_column(lines: &[SampleLine<'_>], header: &[String]) -> bool {
+    let [name] = header else { return false };
+    let is_quoted = |line: &SampleLine<'_>| line.text.starts_with(b"\"");
+    // `message` alone may be a line of any log, but not above quoted lines.
+    let is_store_name = name.starts_with(['@', '_']) && is_listed(name, &CATALOG.names.message);
+    let is_message_name =
+        !name.contains(' ') && (has_word(name, &CATALOG.names.message) || has_word(name, &CATALOG.words.message));
+    is_store_name || is_message_name && lines.get(1).is_some_and(is_quoted)
+}
+
 /// Returns distinct names that a filter can spell: `Time taken (ms)` becomes `Time_taken_ms`.
 fn field_names(header: &[String]) -> Vec<String> {
     let mut names = Vec::new();
@@ -81,7 +103,7 @@ fn field_names(header: &[String]) -> Vec<String> {
 impl Sample {
     fn values(&self, column: usize) -> impl Iterator<Item = &str> {
         let values = self.rows.iter().filter_map(move |row| row.get(column));
-        values.map(String::as_str).filter(|text| !text.is_empty())
+        values.map(String::as_str).filter(|text| !matches!(*text, "" | "-"))
     }
 
     fn is_mostly(&self, column: usize, test: impl Fn(&str) -> bool) -> bool {
@@ -102,14 +124,44 @@ impl Sample {
             .filter_map(move |name| self.header.iter().position(|text| is_named(text, name)))
     }
 
+    /// Returns the columns that have a rank, the best first.
+    fn ranked(&self, rank: impl Fn(usize) -> Option<Rank>) -> Vec<usize> {
+        let mut ranked = Vec::from_iter((0..self.header.len()).filter_map(|column| Some((rank(column)?, column))));
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(_, column)| column).collect()
+    }
+
+    /// Returns the columns most of whose values have a rank, the best first.
+    fn ranked_by_values(&self, rank: fn(&str, &str) -> Option<Rank>) -> Vec<usize> {
+        self.ranked(|column| {
+            let rank_value = |text: &str| rank(&self.header[column], text);
+            ranking::column(self.values(column), self.values(column).count(), rank_value)
+        })
+    }
+
     /// Finds the roles that only the exports of log stores have, and reads the message as a line of a log.
     fn find_export_roles(&self, columns: &mut Columns) {
         let is_text = |column: &usize| self.is_mostly(*column, |text| text.parse::<f64>().is_err());
         // Splunk's `_raw` is the whole line, of which other columns are parts.
         let raw = self.header.iter().position(|name| name == "_raw");
-        columns.message = (raw.or(columns.message)).or_else(|| self.exported(&CATALOG.names.message).find(is_text));
-        let has_words = |column: &usize| self.is_mostly(*column, |text| level::word(text.as_bytes()).is_some());
-        columns.level = self.exported(&CATALOG.names.level).find(has_words).or(columns.level);
+        // A store may spread its messages over columns, some of which are empty throughout the sample.
+        let may_be_text = |column: &usize| is_text(column) || self.values(*column).next().is_none();
+        let named = self.ranked(|column| ranking::message_name(&self.header[column]).filter(|_| may_be_text(&column)));
+        let by_values = || self.ranked_by_values(|name, text| ranking::message(name, &text.replace("\"\"", "\"")));
+        let is_filled = |column: &usize| self.values(*column).next().is_some();
+        columns.message = (raw.or(columns.message))
+            .or_else(|| named.iter().copied().find(is_filled))
+            .or_else(|| by_values().first().copied())
+            .or(named.first().copied())
+            .or((self.header.len() == 1).then_some(0));
+        columns.fallback_messages = named;
+        let has_words =
+            |column: &usize| self.is_mostly(*column, |text| level::word(text.trim_matches('"').as_bytes()).is_some());
+        let levels = self.ranked_by_values(|name, text| Some(ranking::level(name, text.trim_matches('"'))?.0));
+        columns.level = (self.exported(&CATALOG.names.level).find(has_words))
+            .or(columns.level)
+            .or_else(|| levels.into_iter().find(has_words));
+        columns.fallback_levels = self.ranked(|column| ranking::level_name(&self.header[column]));
         columns.has_wrapped_lines = true;
         // CloudWatch Logs Insights exports UTC without saying so.
         let is_insights = self
@@ -136,7 +188,7 @@ impl Sample {
         columns.error_if = self.exported(&layout.error_if).collect();
         let mut messages = self.exported(&layout.message);
         columns.message = messages.next().or(columns.message);
-        columns.fallback_messages = messages.collect();
+        columns.fallback_messages.splice(..0, messages);
     }
 
     fn irregular_rows(&self) -> usize {
@@ -197,7 +249,12 @@ impl Sample {
             self.is_mostly(column, |text| timestamp(text).is_some_and(|stamp| test(stamp, text)))
         };
         let mentions_time = |column: &usize| self.header[*column].to_lowercase().contains("time");
-        let named = || self.named(TIME).chain(all().filter(mentions_time));
+        let ranked = self.ranked_by_values(ranking::time);
+        let named = || {
+            self.named(TIME)
+                .chain(ranked.iter().copied())
+                .chain(all().filter(mentions_time))
+        };
         let is_date = |column: &usize| {
             let is_day =
                 |text: &str| timestamp(&format!("{text} 10:00:00")).is_some_and(|it| it.secs % stamp::DAY == 36_000);
@@ -274,7 +331,8 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
     let after_label = lines[at].text.strip_prefix(b"#fields\t");
     let header = split(after_label.unwrap_or(lines[at].text), delimiter);
     let names = || header.iter().filter(|name| !name.is_empty());
-    if names().count() < 2 || choice == Choice::Detected && !names().all(|name| is_name(name)) {
+    let is_wide_enough = names().count() >= 2 || is_single_column(&lines[at..], &header);
+    if !is_wide_enough || choice == Choice::Detected && !are_names(&header) {
         return None;
     }
     let mut columns = Columns {
@@ -293,11 +351,15 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
         }
     }
     let sample = Sample { header, rows };
-    (choice == Choice::Explicit || sample.has_header()).then(|| {
+    (choice == Choice::Explicit || sample.header.len() == 1 || sample.has_header()).then(|| {
         sample.find_roles(&mut columns);
         if choice == Choice::Detected {
             sample.find_export_roles(&mut columns);
         }
+        let times = columns.time.into_iter().flat_map(|column| sample.values(column));
+        columns.time_shapes = times.map(|text| time_shape(text.as_bytes())).collect();
+        columns.time_shapes.sort_unstable();
+        columns.time_shapes.dedup();
         (columns, sample)
     })
 }
@@ -305,9 +367,10 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
 /// Returns the format of a source that starts with a header.
 pub(super) fn detect(lines: &[SampleLine<'_>], choice: Choice, warnings: &mut Vec<String>) -> Option<Format> {
     for (at, line) in lines.iter().enumerate().take(MAX_TITLE_LINES + 1) {
-        let tables = b",;\t"
+        let tables = b"\t;,"
             .iter()
             .filter_map(|delimiter| table(lines, at, *delimiter, choice));
+        // Of equally wide tables the last wins, and commas are the most usual.
         if let Some((columns, sample)) = tables.max_by_key(|(columns, _)| columns.names.len()) {
             let filled = |line: &SampleLine<'_>| {
                 cells(line.text, columns.delimiter)

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use super::fields::{Field, FieldValue, Parsed};
-use super::{Family, Lookup, logfmt, pairs};
+use super::{Family, Lookup, logfmt, message, pairs};
 
 /// The number of names in one text that are searched in its line. Each search reads the line, so later ones are trusted.
 const MAX_VERIFIED_NAMES: usize = 512;
@@ -146,6 +146,18 @@ pub(super) fn add<'a>(family: &Family, line: &'a str, parsed: &mut Parsed<'a>) {
         Region::Message if body.len() < line.len() => search(body),
         Region::Payload if !body.starts_with("{\"") && !logfmt::starts_with_pair(body.as_bytes()) => search(body),
         _ => {}
+    }
+    let has_payload = region == Region::Payload || region == Region::Message && body.len() < line.len();
+    let mut innermost = None;
+    for inner in has_payload
+        .then(|| message::inner_lines(body.as_bytes()))
+        .into_iter()
+        .flatten()
+    {
+        search(innermost.insert(crate::decode::text(&inner).into_owned()));
+    }
+    if innermost.is_some() && matches!(family, Family::Json(_)) {
+        parsed.unescaped = innermost;
     }
     for field in found.iter_mut().filter(|field| family.identifies_writer(&field.name)) {
         field.name = Cow::Owned([RESERVED_PREFIX, &field.name].concat());

@@ -1,18 +1,105 @@
-//! Messages that another format carries: a program's own line inside syslog, or behind a container's timestamp.
+//! Messages that another format carries: a program's own line inside syslog, a cell, a record or a container's log.
+//!
+//! Wrappers nest in any order. [`inner_lines`] removes them one at a time, for the level, the fields and the message.
+
+use memchr::memchr_iter;
 
 use super::crash::{self, Headline};
 use super::fields::{Field, Parsed};
 use super::header::{self, LevelRule};
-use super::level::{self, Level, UNKNOWN};
+use super::level::{self, ERROR, INFO, Level, UNKNOWN};
 use super::record::{self, Keys};
-use super::text::without_colours;
-use super::{Quick, Shape, access, json, klog, logfmt, special, syslog, timed};
+use super::text::{unescape, without_colours};
+use super::{Quick, Shape, access, container, json, klog, logfmt, special, syslog, timed};
+use crate::records::combined_level;
 use crate::stamp::{self, Stamp};
+
+/// The maximum number of wrappers that are removed from one line, as a store's, a shipper's and a runtime's.
+const MAX_WRAPPERS: usize = 6;
+
+/// Returns the message of a line of logfmt that has a time or a level.
+fn logfmt_message(line: &[u8]) -> Option<Vec<u8>> {
+    logfmt::quick(line, false)?;
+    let mut message = None;
+    logfmt::pairs(std::str::from_utf8(line).ok()?, 0, &mut |key, value, _| {
+        message = matches!(key, "msg" | "message" | "log").then(|| unescape(value).into_owned().into_bytes());
+        message.is_none()
+    });
+    message
+}
+
+/// Returns the line inside a record of JSON or logfmt, a JSON string, or a line of CRI.
+fn inner_line(line: &[u8]) -> Option<Vec<u8>> {
+    let line = line.trim_ascii();
+    let inner = match line.first()? {
+        b'{' => json::bytes(record::raw_message(line)?).into_owned(),
+        b'"' => serde_json::from_slice::<String>(line).ok()?.into_bytes(),
+        b'0'..=b'9' => line[container::cri_fragment(line)?.text].to_vec(),
+        _ => logfmt_message(line)?,
+    };
+    Some(without_colours(inner.trim_ascii_end()).into_owned())
+}
+
+/// Returns the lines that are nested in a line, from the outside in.
+pub(super) fn inner_lines(line: &[u8]) -> impl Iterator<Item = Vec<u8>> + use<> {
+    std::iter::successors(inner_line(line), |line| inner_line(line)).take(MAX_WRAPPERS)
+}
+
+/// Returns the innermost line, if `line` is a wrapper.
+pub(super) fn innermost(line: &str) -> Option<String> {
+    let inner = inner_lines(line.as_bytes()).last()?;
+    Some(crate::decode::text(&inner).into_owned())
+}
+
+fn known(level: Level) -> Option<Level> {
+    (level != UNKNOWN).then_some(level)
+}
+
+/// Gives a wrapper the level of the lines in it, and their time if it has none.
+fn with_inner_lines(mut outer: Quick, line: &[u8]) -> Quick {
+    for inner in inner_lines(line) {
+        let inner = as_output(None, &inner, outermost(&inner));
+        let level = match (inner.level, inner.shape) {
+            (..ERROR | UNKNOWN, Shape::Crash(_)) => ERROR,
+            (level, _) => level,
+        };
+        outer.level = combined_level(known(outer.level), known(level)).unwrap_or(UNKNOWN);
+        outer.stamp = outer.stamp.or(inner.stamp.filter(|stamp| !stamp.is_weak));
+    }
+    outer
+}
+
+/// Completes the reading of a record. One that states its level is opened only if it may be a shipper's, which defaults
+/// to info and has escaped JSON in it. Opening every record would halve the speed.
+#[inline]
+pub(super) fn complete_record(outer: Quick, line: &[u8]) -> Quick {
+    let has_escaped_object = || memchr_iter(b'\\', line).any(|at| line[..at].ends_with(b"\"{"));
+    if outer.level == UNKNOWN || outer.level <= INFO && has_escaped_object() {
+        with_inner_lines(outer, line)
+    } else {
+        outer
+    }
+}
+
+/// Reads the message of a store's record, with every line in it.
+pub(super) fn stored(line: &[u8]) -> Quick {
+    let line = without_colours(line.trim_ascii_end());
+    let mut quick = with_inner_lines(as_output(None, &line, outermost(&line)), &line);
+    if matches!((quick.level, quick.shape), (..ERROR | UNKNOWN, Shape::Crash(_))) {
+        quick.level = ERROR;
+    }
+    quick
+}
+
+/// Returns the level that the message of a store's record has.
+pub(super) fn level(line: &[u8]) -> Option<Level> {
+    known(stored(line).level)
+}
 
 /// Reads a message in one of the formats that are recognisable by their first bytes.
 fn structured(text: &[u8]) -> Option<Quick> {
     match text.first()? {
-        b'{' => record::quick(text, &Keys::default(), true),
+        b'{' => record::own_quick(text, &Keys::default(), true),
         b'<' => syslog::quick(text),
         _ => klog::quick(text)
             .or_else(|| special::redis(text))
@@ -27,6 +114,17 @@ fn request(text: &[u8]) -> Option<Quick> {
 
 /// Reads a message of any format.
 pub(super) fn quick(line: &[u8]) -> Quick {
+    let outer = outermost(line);
+    if outer.shape == Shape::Record {
+        complete_record(outer, line)
+    } else {
+        outer
+    }
+}
+
+/// Reads a message without the lines that are nested in it.
+#[inline]
+fn outermost(line: &[u8]) -> Quick {
     let text = line.trim_ascii_start();
     let known = structured(text).or_else(|| request(text));
     let quick = known.unwrap_or_else(|| {
@@ -35,6 +133,9 @@ pub(super) fn quick(line: &[u8]) -> Quick {
             return timed::level_first(text, LevelRule::Strict).unwrap_or(Quick::new(None, UNKNOWN));
         };
         let rest = &text[start + length..];
+        if rest.starts_with(b" std") && container::cri_fragment(text).is_some() {
+            return Quick::new(Some(stamp), UNKNOWN).with_shape(Shape::Record);
+        }
         let quick = Quick::new(Some(stamp), header::level(rest, LevelRule::Lenient));
         match after_timestamp(rest)
             .filter(|_| quick.level >= level::ERROR)
@@ -54,7 +155,12 @@ pub(super) fn quick(line: &[u8]) -> Quick {
 #[inline]
 pub(super) fn wrapped(stamp: Option<Stamp>, line: &[u8]) -> Quick {
     let line = without_colours(line.trim_ascii_end());
-    let mut inner = quick(&line);
+    as_output(stamp, &line, quick(&line))
+}
+
+/// Adjusts the reading of a line for its being a program's output.
+#[inline]
+fn as_output(stamp: Option<Stamp>, line: &[u8], mut inner: Quick) -> Quick {
     inner.stamp = stamp.or(inner.stamp.filter(|stamp| stamp.missing != stamp::Missing::Date));
     // One space may pad a level. After more, `error:` is a line of a dump.
     if inner.shape == Shape::Indented && !matches!(*line, [b' ', b'A'..=b'Z', ..]) {
@@ -108,6 +214,9 @@ pub(super) fn text(line: &str) -> String {
 }
 
 fn plain_text(line: &str, rule: LevelRule) -> String {
+    if let Some(inner) = innermost(line) {
+        return inner;
+    }
     let b = line.as_bytes();
     let parsed = if b.starts_with(b"{") {
         Some(record::fields(line, &Keys::default()))
@@ -183,13 +292,15 @@ pub(super) fn with_fields<'a>(mut parsed: Parsed<'a>, line: &'a str) -> Parsed<'
     parsed
 }
 
-/// As [`with_fields`], and makes the message of a JSON body the entry's.
+/// As [`with_fields`] for a store's record, whose message becomes the innermost line.
 pub(super) fn with_record<'a>(parsed: Parsed<'a>, line: &'a str) -> Parsed<'a> {
     let mut parsed = with_fields(parsed, line);
-    let body = parsed.body_in(line);
-    if body.starts_with('{') {
-        let message = record::fields(body, &Keys::default()).body_in(body).to_owned();
-        parsed.unescaped = Some(message);
+    for inner in inner_lines(parsed.body_in(line).as_bytes()) {
+        let inner = crate::decode::text(&inner).into_owned();
+        let mut found = Vec::from_iter(fields(&inner).into_iter().map(|field| field.detach(&inner)));
+        found.retain(|field| parsed.get(&field.name).is_none());
+        parsed.fields.append(&mut found);
+        parsed.unescaped = Some(inner);
     }
     parsed
 }

@@ -38,6 +38,7 @@ mod positional;
 mod postgres;
 mod prefix;
 mod prose;
+pub(crate) mod ranking;
 mod reader;
 pub(crate) mod record;
 mod special;

@@ -3,7 +3,8 @@
 use super::fields::{FieldValue, Parsed};
 use super::json::{self, unquoted};
 use super::level::{self, Level, UNKNOWN};
-use super::{Quick, Shape, phrase};
+use super::ranking::{self, Rank};
+use super::{Quick, Shape, message, phrase};
 use crate::entry::units;
 use crate::stamp::{self, Stamp};
 
@@ -132,40 +133,84 @@ fn may_be_duration(key: &str, value: &[u8]) -> bool {
     phrase::may_be_quantity(value) && (!TIME.contains(&key) || value.ends_with(b"s"))
 }
 
+/// The members of a source's first records.
+#[derive(Default)]
+struct Sample {
+    /// The dotted names in the order of their first use, each with its texts and numbers.
+    members: Vec<(String, Vec<String>)>,
+    records: usize,
+}
+
+impl Sample {
+    /// Returns the best member that has a role in most records. Among equals the name decides, and not their order.
+    fn best(&self, rank: fn(&str, &str) -> Option<Rank>) -> Option<&String> {
+        let ranked = self.members.iter().filter_map(|(name, values)| {
+            let values = values.iter().map(String::as_str);
+            Some((ranking::column(values, self.records, |text| rank(name, text))?, name))
+        });
+        ranked.min().map(|(_, name)| name)
+    }
+
+    fn has_value(&self, name: &str, test: impl Fn(&str) -> bool) -> bool {
+        let mut named = self.members.iter().filter(|(other, _)| other == name);
+        named.any(|(_, values)| values.iter().any(|text| test(text)))
+    }
+
+    /// Returns the first of the usual keys that the records have, or else one under an object, as in `@fields.lvl`.
+    fn usual(&self, names: &[&str]) -> Option<&String> {
+        let seen = || self.members.iter().map(|(name, _)| name);
+        let is_under =
+            |known: &str, name: &str| name.len() > 1 && known.split_once('.').is_some_and(|(_, rest)| rest == name);
+        let exact = names.iter().find_map(|name| seen().find(|known| known == name));
+        exact.or_else(|| names.iter().find_map(|name| seen().find(|known| is_under(known, name))))
+    }
+
+    fn time_key(&self) -> Option<&String> {
+        let is_time = |text: &str| stamp::parse(text.as_bytes()).is_some() && !ranking::is_date_only(text);
+        let has_usual = TIME.iter().any(|name| self.has_value(name, is_time));
+        let usual = self.usual(&TIME);
+        if has_usual || usual.is_some_and(|name| self.has_value(name, is_time)) {
+            return usual;
+        }
+        // An unreadable time under a usual key is reported.
+        self.best(ranking::time).or(usual)
+    }
+
+    fn level_key(&self) -> Option<&String> {
+        let is_level = |text: &str| level::value(text.as_bytes(), level::number) != UNKNOWN;
+        let usual = self.usual(&LEVEL);
+        let is_readable = |name: &&String| self.has_value(name, is_level);
+        let unusual = || self.best(|name, text| Some(ranking::level(name, text)?.0));
+        usual.filter(is_readable).or_else(unusual).or(usual)
+    }
+}
+
 /// Returns the name of the kind of JSON log that has these lines, and its keys.
 pub(super) fn learn(lines: &[&[u8]]) -> (&'static str, Keys) {
-    let mut seen: Vec<String> = Vec::new();
+    let mut sample = Sample::default();
     let mut duration: Option<(units::Rank, String)> = None;
     for line in lines.iter().step_by(lines.len() / 64 + 1) {
         let (text, mut fields) = (crate::decode::text(line), Vec::new());
         json::flatten(&text, &mut fields);
+        sample.records += 1;
         for field in fields {
-            if seen.len() < 2048 && !seen.iter().any(|name| *name == field.name) {
+            let value = field.value.as_ref().text().into_owned();
+            if let Some((_, values)) = sample.members.iter_mut().find(|(name, _)| *name == field.name) {
+                values.push(value);
+            } else if sample.members.len() < 2048 {
                 if let Some(rank) = units::rank(&field.name).filter(|rank| !rank.is_partial)
                     && duration.as_ref().is_none_or(|(best, _)| rank < *best)
-                    && (field.value == FieldValue::Null || may_be_duration(&field.name, field.value.as_ref().text().as_bytes()))
+                    && (field.value == FieldValue::Null || may_be_duration(&field.name, value.as_bytes()))
                     // These are added to other fields.
                     && ![".secs", ".seconds", ".nanos", "_processing_time"].iter().any(|end| field.name.ends_with(end))
                 {
                     duration = Some((rank, field.name.to_string()));
                 }
-                seen.push(field.name.into_owned());
+                sample.members.push((field.name.into_owned(), vec![value]));
             }
         }
     }
-    let has = |name: &str| seen.iter().any(|known| known == name);
-    let pick = |names: &[&str]| {
-        // Under one object, as in `@fields.lvl`.
-        let is_under =
-            |known: &str, name: &str| name.len() > 1 && known.split_once('.').is_some_and(|(_, rest)| rest == name);
-        let exact = names.iter().find_map(|name| seen.iter().find(|known| known == name));
-        let nested = || {
-            names
-                .iter()
-                .find_map(|name| seen.iter().find(|known| is_under(known, name)))
-        };
-        exact.or_else(nested).cloned().unwrap_or_default()
-    };
+    let has = |name: &str| sample.members.iter().any(|(known, _)| known == name);
     let kinds: [(&str, &[&str]); 6] = [
         ("journald", &["__REALTIME_TIMESTAMP"]),
         ("gelf", &["version", "short_message"]),
@@ -177,9 +222,9 @@ pub(super) fn learn(lines: &[&[u8]]) -> (&'static str, Keys) {
     let kind = kinds.iter().find(|(_, names)| names.iter().all(|name| has(name)));
     let duration = duration.map(|(_, key)| key).unwrap_or_default();
     let keys = Keys {
-        time: pick(&TIME),
-        level: pick(&LEVEL),
-        body: pick(&BODY),
+        time: sample.time_key().cloned().unwrap_or_default(),
+        level: sample.level_key().cloned().unwrap_or_default(),
+        body: (sample.usual(&BODY).or_else(|| sample.best(ranking::message)).cloned()).unwrap_or_default(),
         duration_unit: units::from_name(&duration).filter(|unit| matches!(unit, qd_core::Unit::Time(_))),
         duration,
     };
@@ -218,6 +263,8 @@ pub(crate) fn read_level(line: &[u8], key: &str, raw: &[u8]) -> Level {
     let numbers = match key {
         // `s` is the level only in MongoDB's logs.
         "s" if !line.starts_with(b"{\"t\":") => return UNKNOWN,
+        // A store's `status` may be a level, but a number there is a response's.
+        "status" => |_| UNKNOWN,
         "levelno" => level::python,
         "severityNumber" => level::open_telemetry,
         _ if key.ends_with("PRIORITY") || is_gelf() => level::syslog,
@@ -291,9 +338,35 @@ fn offer<T>(
     }
 }
 
+/// Returns the raw value of the message, which is a string or a logged object.
+pub(super) fn raw_message(line: &[u8]) -> Option<&[u8]> {
+    let mut best: Option<(usize, &[u8])> = None;
+    json::members(line, 0, &mut |key, value| {
+        let is_message = value.len() > 2 && (value.starts_with(b"\"") || value.starts_with(b"{") && key == b"message");
+        let rank = BODY
+            .iter()
+            .position(|name| name.as_bytes() == key)
+            .filter(|_| is_message);
+        best = best.into_iter().chain(rank.map(|rank| (rank, value))).min();
+        rank != Some(0)
+    });
+    best.map(|(_, value)| value)
+}
+
+/// Reads the time and the level of a record, or else those of the line in its message.
+#[inline]
+pub(super) fn quick(line: &[u8], keys: &Keys, is_main: bool) -> Option<Quick> {
+    let mut quick = message::complete_record(own_quick(line, keys, is_main)?, line);
+    if quick.level == UNKNOWN && !keys.body.is_empty() && !is_message_key(&keys.body) {
+        let raw = json::find(line.trim_ascii_start(), [keys.body.as_bytes(), b""])[0];
+        quick.level = raw.and_then(|raw| message::level(&json::bytes(raw))).unwrap_or(UNKNOWN);
+    }
+    Some(quick)
+}
+
 /// Reads the time and the level, by the usual keys or else by any known ones. Only a source's main format takes records
 /// that have neither.
-pub(super) fn quick(line: &[u8], keys: &Keys, is_main: bool) -> Option<Quick> {
+pub(super) fn own_quick(line: &[u8], keys: &Keys, is_main: bool) -> Option<Quick> {
     let line = Some(line.trim_ascii_start()).filter(|line| line.starts_with(b"{"))?;
     let known_level = |key: &str, raw: &[u8]| Some(read_level(line, key, raw)).filter(|level| *level != UNKNOWN);
     let [raw_time, raw_level] = json::find(line, [keys.time.as_bytes(), keys.level.as_bytes()]);

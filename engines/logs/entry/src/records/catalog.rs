@@ -13,6 +13,7 @@ pub(crate) static CATALOG: LazyLock<Catalog> =
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Catalog {
     pub names: Names,
+    pub words: Words,
     pub(super) envelopes: Vec<Envelope>,
     pub(super) records: Vec<RecordLayout>,
     pub tables: Vec<TableLayout>,
@@ -25,25 +26,49 @@ pub(crate) struct Names {
     pub time: Vec<String>,
     pub level: Vec<String>,
     pub message: Vec<String>,
-    /// The members that name the columns of a table.
-    pub(super) columns: Vec<String>,
-    /// Parts of the names that describe a response, and not its records.
+    /// The lists that are a response's result even if they are empty.
+    pub(super) lists: Vec<String>,
+    /// The lists that summarise a result. They are left out unless they have entries.
+    pub(super) summaries: Vec<String>,
+    /// The objects whose members are labels of the records beside them.
+    pub(super) labels: Vec<String>,
+    /// The members that name a column in its description.
+    pub(super) column_name: Vec<String>,
+    /// The members that name the `value` beside them.
+    pub(super) pair_name: Vec<String>,
+}
+
+/// Words in the names of members and columns, in lower case. `eventTime` and `event_time` both have the word `time`.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Words {
+    pub time: Vec<String>,
+    /// Those of a time after the event, which is used only if the record has no other.
+    pub later_time: Vec<String>,
+    /// Those of a value that looks like a time, but is never the record's.
+    pub other_time: Vec<String>,
+    pub level: Vec<String>,
+    /// The values that are a level under any name.
+    pub evident_level: Vec<String>,
+    pub message: Vec<String>,
+    /// Those of a property of a message, as in `messageId`.
+    pub other_message: Vec<String>,
+    /// Those of a list of column names, or of an object around one.
+    pub(super) header: Vec<String>,
+    /// Those of the tag around a cell's value.
+    pub(super) cell: Vec<String>,
+    /// Those of a member that describes a response, and not its records.
     pub(super) paging: Vec<String>,
 }
 
-/// A document that contains records.
+/// The facts about a store's response that its structure does not show. Records are found without them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Envelope {
-    /// The alternative dotted paths of the array of records. Arrays on the way are entered.
-    pub paths: Vec<String>,
-    /// The members that the first record must have, if it is an object.
+    /// The dotted paths that identify it, at any depth of a document. Without any, the entry is only an example.
     pub requires: Vec<String>,
-    /// Whether the path alone identifies it. Otherwise, without `requires`, the first record must look like an entry.
-    pub accepts_any: bool,
-    /// The members beside the path that become fields of each record. An object contributes its members.
-    pub context: Vec<String>,
-    /// The names of a row's values, if the document has none.
+    /// The members that hold neither records nor labels.
+    pub ignore: Vec<String>,
+    /// The names of a row's values, which the document lacks.
     pub columns: Vec<String>,
     /// The members that are set if the store has left out records.
     pub partial_if: Vec<String>,
@@ -109,8 +134,10 @@ pub(super) enum Handling {
 pub(super) enum ValueEncoding {
     #[default]
     Plain,
-    /// Each value is an array, usually of one element.
+    /// Values are arrays, usually of one element.
     Lists,
+    /// Objects are lists of names and values.
+    Pairs,
     /// OpenTelemetry's `AnyValue` and `KeyValue`.
     Otlp,
 }
@@ -141,6 +168,21 @@ pub(crate) fn is_named(name: &str, plain: &str) -> bool {
     letters.map(|letter| letter.to_ascii_lowercase()).eq(plain.bytes())
 }
 
+/// Returns whether a name is one of these plain ones.
+pub(crate) fn is_listed(name: &str, names: &[String]) -> bool {
+    names.iter().any(|plain| is_named(name, plain))
+}
+
+/// Returns whether a name has one of these words. Words end at punctuation, and before a capital after a small letter.
+pub(crate) fn has_word(name: &str, words: &[String]) -> bool {
+    let is_one_word = |left: &u8, right: &u8| {
+        let starts_word = left.is_ascii_lowercase() && right.is_ascii_uppercase();
+        left.is_ascii_alphabetic() && right.is_ascii_alphabetic() && !starts_word
+    };
+    let mut parts = name.as_bytes().chunk_by(is_one_word);
+    parts.any(|part| words.iter().any(|word| part.eq_ignore_ascii_case(word.as_bytes())))
+}
+
 /// Returns whether an object has all these members. `a|b` stands for either of two.
 pub(super) fn has_all(object: &Object, paths: &[String]) -> bool {
     let has_any = |paths: &String| paths.split('|').any(|path| object.get(path).is_some());
@@ -148,6 +190,11 @@ pub(super) fn has_all(object: &Object, paths: &[String]) -> bool {
 }
 
 impl Catalog {
+    pub(super) fn envelope_of(&self, object: &Object) -> Option<&Envelope> {
+        let mut identified = self.envelopes.iter().filter(|envelope| !envelope.requires.is_empty());
+        identified.find(|envelope| has_all(object, &envelope.requires))
+    }
+
     pub(super) fn layout_of(&self, record: &Object) -> Option<&RecordLayout> {
         self.records.iter().find(|layout| has_all(record, &layout.requires))
     }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use qd_core::Timestamp;
 
-use super::catalog::{CATALOG, Handling, RecordLayout, ValueEncoding};
+use super::catalog::{CATALOG, Handling, RecordLayout, ValueEncoding, is_listed};
 use super::parser::parse_object;
 use super::value::{Json, Object};
 use super::{otlp, roles};
@@ -54,7 +54,7 @@ fn field_value(field: &Field<'_>, entry: &Entry<'_>) -> Json {
     let written = field.span.clone().and_then(|span| entry.text().get(span));
     let printed = field.value.as_ref().text();
     match field.value {
-        FieldValue::Null => Json::Literal("null".to_owned()),
+        FieldValue::Null => Json::null(),
         FieldValue::Bool(_) | FieldValue::Int(_) | FieldValue::Uint(_) => Json::Literal(printed.into_owned()),
         FieldValue::Float(_) => {
             let number = written.filter(|text| text.parse::<serde_json::Number>().is_ok());
@@ -75,6 +75,9 @@ fn flatten(record: &mut Object, layout: &RecordLayout) {
         };
         record.0.retain(|(_, value)| !is_unset(value));
     }
+    if layout.encoding == ValueEncoding::Pairs {
+        otlp::simplify_members(record);
+    }
     for path in &layout.drop {
         record.take(path);
     }
@@ -86,10 +89,19 @@ fn flatten(record: &mut Object, layout: &RecordLayout) {
         }
     }
     if layout.encoding == ValueEncoding::Lists {
-        for (_, value) in &mut record.0 {
-            if let Some([only]) = value.as_array() {
-                *value = only.clone();
-            }
+        unwrap_single_elements(record);
+    }
+}
+
+fn unwrap_single_elements(object: &mut Object) {
+    for (_, value) in &mut object.0 {
+        if let Json::Array(items) = value
+            && items.len() == 1
+        {
+            *value = items.remove(0);
+        }
+        if let Json::Object(inner) = value {
+            unwrap_single_elements(inner);
         }
     }
 }
@@ -220,13 +232,8 @@ impl RecordConverter {
         let layout = CATALOG.layout_of(&record);
         if layout.is_none_or(|layout| layout.handling != Handling::Verbatim) {
             let level = self.unwrap(&mut record, context, 0);
-            if roles::usual_time(&record).is_none()
-                && let Some(name) = roles::unusual_time(&record).map(str::to_owned)
-            {
-                set_time(&mut record, &name, false);
-            }
-            // The JSON format prefers one key for a whole source, so all records of a store get the same.
-            if let Some(level) = level.filter(|_| layout.is_some() || level != roles::usual_level(&record)) {
+            // The JSON format prefers one key for a whole source, so all records get the same.
+            if let Some(level) = level {
                 set_level(&mut record, level);
             }
         }
@@ -244,9 +251,17 @@ impl RecordConverter {
         if let Some(path) = times.find(|path| record.get(path).and_then(roles::timestamp).is_some()) {
             set_time(record, path, layout.is_utc);
         }
-        let path = roles::message(record, layout).map(str::to_owned);
+        // The roles are found before the envelope's labels are added, which may only supply a missing level.
+        if let Some(path) = roles::unusual_time(record) {
+            set_time(record, &path, layout.is_utc);
+        }
+        let path = roles::message(record, layout);
+        let own = roles::stated_level(record, layout);
+        let unusual = own.is_none().then(|| roles::unusual_level(record)).flatten();
+        let named = unusual.filter(|(rank, _)| rank.is_named()).map(|(_, level)| level);
+        let stated = own.or(named).or_else(|| roles::stated_level(context, &UNKNOWN_LAYOUT));
+        let guessed = unusual.map(|(_, level)| level);
         record.merge(context.clone(), STORE_PREFIX);
-        let stated = roles::stated_level(record, layout);
         let Some(path) = path else {
             let is_informative =
                 |text: &&str| !layout.ignored_summaries.iter().any(|ignored| ignored.as_str() == *text);
@@ -254,9 +269,9 @@ impl RecordConverter {
             if let Some(summary) = summaries.find(is_informative).map(str::to_owned) {
                 set_message(record, summary);
             }
-            return stated;
+            return stated.or(guessed);
         };
-        combined_level(stated, self.unwrap_message(record, &path, depth))
+        combined_level(stated, self.unwrap_message(record, &path, depth)).or(guessed)
     }
 
     /// Adds the fields of the message at `path`, and returns its level.
@@ -268,20 +283,25 @@ impl RecordConverter {
         if let Some(mut inner) = inner.filter(|inner| !inner.0.is_empty()) {
             let level = self.unwrap(&mut inner, &Object::default(), depth + 1);
             record.take(path);
+            // The record's time stays, even if the message has its own under a key that the JSON format prefers.
+            let own_time = roles::usual_time(record);
             record.merge(inner, MESSAGE_PREFIX);
+            if let Some(path) = own_time {
+                set_time(record, path, false);
+            }
             return level;
         }
         let text = record.scalar(path)?.to_owned();
-        let (level, mut fields) = self.scan(
-            &text,
-            roles::usual_time(record).is_none() && roles::unusual_time(record).is_none(),
-        );
+        let (level, mut fields) = self.scan(&text, roles::usual_time(record).is_none());
         // A line of logfmt is all fields, and one of them is the message.
         if let Some(message) = fields.take("msg") {
             record.take(path);
             record.add("msg".to_owned(), message, MESSAGE_PREFIX);
         } else if !record::BODY.contains(&path) {
-            record.take(path);
+            // A member that is only presumed to be the message keeps its name, which filters may use.
+            if is_listed(path, &CATALOG.names.message) {
+                record.take(path);
+            }
             set_message(record, text);
         }
         record.merge(fields, MESSAGE_PREFIX);

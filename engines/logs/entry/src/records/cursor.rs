@@ -55,6 +55,13 @@ impl<'a> Cursor<'a> {
         self.pending.clear();
     }
 
+    /// Writes the output once it fills a chunk. One document may yield any number of lines without a read.
+    pub(super) fn flush_if_full(&mut self) {
+        if self.pending.len() >= CHUNK_BYTES {
+            self.flush();
+        }
+    }
+
     /// Reads more input, and returns whether there was any.
     fn fill(&mut self) -> bool {
         self.flush();

@@ -1,174 +1,31 @@
-//! Finds the records in a document: by a path from the catalogue, or else as an array of objects with times.
+//! Writes the records of every list in a document, each with the labels of the objects around it.
 
-use std::sync::LazyLock;
-
-use super::catalog::{CATALOG, Envelope, RecordLayout, has_all, is_named};
+use super::catalog::{CATALOG, has_word, is_listed};
 use super::convert::RecordConverter;
-use super::parser::Frame;
+use super::cursor::Cursor;
+use super::parser::{MAX_RECORD_BYTES, parse_object};
+use super::spool::{self, members};
+use super::survey::{self, Content, Position};
+use super::table::{self, List, Scope};
 use super::value::{Json, Object};
 use super::{otlp, roles};
 
-/// The number of objects below a document in which unknown records are looked for.
-const MAX_SEARCH_DEPTH: usize = 3;
+/// The maximum size of one label in memory, in bytes. Every record repeats it.
+const MAX_LABEL_BYTES: usize = 64 << 10;
+/// The maximum number of an object's members that become labels.
+const MAX_LABELS: usize = 256;
 
-static UNKNOWN_ENVELOPE: LazyLock<Envelope> = LazyLock::new(Envelope::default);
-
-/// The location of a document's records.
-#[derive(Clone)]
-pub(super) struct Route {
-    envelope: &'static Envelope,
-    keys: Vec<String>,
-}
-
-pub(super) fn has_message(object: &Object) -> bool {
-    roles::message(object, &RecordLayout::default()).is_some()
-}
-
-/// Returns whether an object is an entry, whatever arrays it has.
-fn is_record(object: &Object) -> bool {
-    CATALOG.layout_of(object).is_some() || roles::usual_time(object).is_some() || roles::usual_level(object).is_some()
-}
-
-fn is_timed(object: &Object) -> bool {
-    is_record(object) || roles::unusual_time(object).is_some()
-}
-
-/// Returns whether an object contains an array of records with messages.
-pub(super) fn has_entries(object: &Object) -> bool {
-    let is_entry = |record: &Object| CATALOG.layout_of(record).is_some() || is_timed(record) && has_message(record);
-    search(object, 0, &is_entry).is_some()
-}
-
-fn is_paging(name: &str) -> bool {
-    let name = name.to_lowercase();
-    CATALOG.names.paging.iter().any(|part| name.contains(part))
-}
-
-/// Returns whether a document has nothing but the description of a response, so that an empty array is its result.
-fn has_only_paging(document: &Object) -> bool {
-    let has_data = document
-        .0
-        .iter()
-        .any(|(name, value)| value.is_set() && value.scalar().is_some() && !is_paging(name));
-    !has_data && search(document, 0, &is_timed).is_none()
-}
-
-fn column_names(object: &Object) -> Option<Vec<String>> {
-    let name = |column: &Json| {
-        let described = |column: &Object| {
-            let mut keys = ["name", "ColumnName", "field", "text"].into_iter();
-            keys.find_map(|key| column.scalar(key).map(str::to_owned))
-        };
-        column
-            .scalar()
-            .map(str::to_owned)
-            .or_else(|| described(column.as_object()?))
-    };
-    let is_columns = |key: &str| CATALOG.names.columns.iter().any(|plain| is_named(key, plain));
-    let mut lists = object.0.iter().filter(|(key, _)| is_columns(key));
-    lists.find_map(|(_, columns)| columns.as_array()?.iter().map(name).collect())
-}
-
-impl Envelope {
-    /// Returns whether `value`, a member of `parent`, leads to this envelope's records.
-    fn is_at(&self, parent: &Object, value: &Json, keys: &[&str]) -> bool {
-        match (value, keys) {
-            (Json::Array(records), []) => match records.first() {
-                None => true,
-                Some(Json::Object(record)) if self.requires.is_empty() => self.accepts_any || is_timed(record),
-                Some(Json::Object(record)) => has_all(record, &self.requires),
-                Some(Json::Array(row)) => {
-                    let has_names = !self.columns.is_empty() || column_names(parent).is_some();
-                    has_names || otlp::from_pairs(row, "field").is_some()
-                }
-                Some(_) => false,
-            },
-            (Json::Array(items), _) => items.is_empty() || items.iter().any(|item| self.is_at(parent, item, keys)),
-            (Json::Object(object), [key, rest @ ..]) => {
-                object.get(key).is_some_and(|next| self.is_at(object, next, rest))
-            }
-            _ => false,
-        }
-    }
-}
-
-/// Returns the keys of the longest array of records below an object, and its length.
-fn search(object: &Object, depth: usize, is_wanted: &dyn Fn(&Object) -> bool) -> Option<(Vec<String>, usize)> {
-    let found = object.0.iter().filter_map(|(key, value)| {
-        let (mut keys, length) = match value {
-            Json::Array(items) if is_wanted(items.first()?.as_object()?) => (Vec::new(), items.len()),
-            Json::Object(inner) if depth < MAX_SEARCH_DEPTH && !is_record(inner) => {
-                search(inner, depth + 1, is_wanted)?
-            }
-            _ => return None,
-        };
-        keys.insert(0, key.clone());
-        Some((keys, length))
-    });
-    found.max_by_key(|(_, length)| *length)
-}
-
-impl Route {
-    /// Returns the route of an envelope in the catalogue.
-    pub(super) fn known(document: &Object) -> Option<Route> {
-        let find = |envelope: &'static Envelope| {
-            let keys = envelope.paths.iter().find_map(|path| {
-                let value = document.get(path.split('.').next()?)?;
-                let keys = Vec::from_iter(path.split('.'));
-                let is_empty = value.as_array().is_some_and(<[Json]>::is_empty);
-                let is_found = envelope.is_at(document, value, &keys[1..]) && (!is_empty || has_only_paging(document));
-                is_found.then_some(keys)
-            })?;
-            let keys = keys.into_iter().map(str::to_owned).collect();
-            Some(Route { envelope, keys })
-        };
-        let route = CATALOG.envelopes.iter().find_map(find)?;
-        (!is_record(document) && !has_message(document)).then_some(route)
-    }
-
-    /// Returns the route of any document that is not itself a record.
-    pub(super) fn find(document: &Object) -> Option<Route> {
-        Route::known(document).or_else(|| {
-            let (keys, _) = search(document, 0, &is_timed)?;
-            let is_entry = |record: &Object| is_timed(record) && has_message(record);
-            let has_entries = || search(document, 0, &is_entry).is_some_and(|(other, _)| other == keys);
-            let is_envelope = if CATALOG.layout_of(document).is_some() || roles::usual_level(document).is_some() {
-                false
-            } else if is_timed(document) {
-                // An export may state when it was made.
-                !has_message(document) && has_entries()
-            } else {
-                true
-            };
-            let envelope = &*UNKNOWN_ENVELOPE;
-            is_envelope.then_some(Route { envelope, keys })
-        })
-    }
-
-    /// Returns the fields that the objects around the records contribute.
-    fn context(&self, ancestors: &[&Object]) -> Object {
-        let mut context = Object::default();
-        for ancestor in ancestors {
-            for path in &self.envelope.context {
-                let Some(mut value) = ancestor.get(path).cloned() else {
-                    continue;
-                };
-                otlp::simplify(&mut value);
-                match value {
-                    Json::Object(members) => context.merge(members, path),
-                    value if value.is_set() => context.add(path.clone(), value, path),
-                    _ => {}
-                }
-            }
-            if self.envelope.paths.is_empty() {
-                let labels = ancestor.0.iter().filter(|(name, value)| {
-                    matches!(value, Json::Text(_)) && roles::timestamp(value).is_none() && !is_paging(name)
-                });
-                context.0.extend(labels.cloned());
-            }
-        }
-        context
-    }
+/// The parts of the input that are missing from the output.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(super) struct Omissions {
+    /// The member by which a response has first reported that it is incomplete.
+    pub partial: Option<&'static str>,
+    /// The name of the first list that was left unread, although its elements may be records.
+    pub unread_list: Option<String>,
+    /// The number of unread elements in all lists.
+    pub unread: usize,
+    /// The number of records that were shortened to fit into memory.
+    pub oversized: usize,
 }
 
 /// A writer of the records in a sequence of documents.
@@ -176,59 +33,163 @@ pub(super) struct DocumentWriter {
     converter: RecordConverter,
     /// Whether the input has one document a line.
     is_json_lines: bool,
-    /// The route of the unfinished document, once some of its records have been written.
-    route: Option<Route>,
-    /// The member by which a response has first reported that it is incomplete.
-    pub partial: Option<&'static str>,
+    /// The last column names that a document had, or the first row of an outermost array.
+    header: Vec<String>,
+    documents: usize,
+    /// Whether the first document became one record, although it is no entry and has a list.
+    is_first_doubtful: bool,
+    pub omissions: Omissions,
 }
 
-/// Returns the record of a row. Without names, its first time and its last text are recognised.
-fn from_row(row: Vec<Json>, names: &[String]) -> Object {
-    let time = row.iter().position(|value| roles::timestamp(value).is_some());
-    let message = row.iter().rposition(|value| matches!(value, Json::Text(_)));
-    let name = |index: usize| match names.get(index) {
-        Some(name) => name.clone(),
-        None if names.is_empty() && Some(index) == time => "timestamp".to_owned(),
-        None if names.is_empty() && Some(index) == message => "message".to_owned(),
-        None => format!("column{}", index + 1),
+/// Returns the labels that an object gives to the records in it, followed by those from the objects around it.
+fn labels(scope: &Scope<'_>, outer: &Object, is_response: bool) -> Object {
+    let is_response = is_response || CATALOG.envelope_of(scope.object).is_some();
+    let is_label = |(name, value): &&(String, Json)| {
+        let is_description =
+            is_response && has_word(name, &CATALOG.words.paging) || survey::is_ignored(scope.object, name);
+        let is_header = || value.as_object().and_then(table::header).is_some();
+        let has_records = || survey::member_content(name, value, scope) > Content::Objects;
+        let is_result = value.is_nested() && is_listed(name, &CATALOG.names.lists);
+        !is_description && !is_result && !is_header() && !has_records()
     };
-    Object(
-        row.into_iter()
-            .enumerate()
-            .map(|(index, value)| (name(index), value))
-            .collect(),
-    )
-}
-
-/// Returns the rows of one of Grafana's data frames, which stores columns.
-fn frame_rows(frame: &Object) -> Option<Vec<Object>> {
-    let names = column_names(frame.get("schema")?.as_object()?)?;
-    let columns: Vec<&[Json]> = (frame.get("data.values")?.as_array()?.iter())
-        .map(Json::as_array)
-        .collect::<Option<_>>()?;
-    let row = |index: usize| {
-        let members = names.iter().zip(&columns);
-        Object(
-            members
-                .filter_map(|(name, column)| Some((name.clone(), column.get(index)?.clone())))
-                .collect(),
-        )
-    };
-    Some((0..columns.first().map_or(0, |column| column.len())).map(row).collect())
-}
-
-/// Returns the unfinished document as far as the route depends on it: with one element of each unfinished array.
-fn outline(open: &[Frame]) -> Option<Json> {
-    let (frame, inner) = open.split_first()?;
-    Some(match &frame.value {
-        Json::Array(items) => Json::Array(Vec::from_iter(items.first().cloned().or_else(|| outline(inner)))),
-        Json::Object(object) => {
-            let mut object = object.clone();
-            object.0.extend(frame.key.clone().zip(outline(inner)));
-            Json::Object(object)
+    let mut candidates = Vec::from_iter(scope.object.0.iter().filter(is_label).take(MAX_LABELS));
+    // If two labels have one name, the order of the members must not decide between them.
+    candidates.sort_by_key(|(name, _)| name);
+    let mut labels = Object::default();
+    for (name, value) in candidates {
+        let mut value = value.clone();
+        if !matches!(value, Json::Spooled(_)) && spool::restore(&mut value, &mut { MAX_LABEL_BYTES }) {
+            otlp::simplify(&mut value);
+            add_label(&mut labels, name, value);
         }
-        other => other.clone(),
-    })
+    }
+    // An envelope's time and message are not those of its records.
+    labels.0.retain(|(name, value)| !roles::is_time_or_message(name, value));
+    labels.merge(outer.clone(), "store");
+    labels
+}
+
+fn add_label(labels: &mut Object, name: &str, value: Json) {
+    let is_label_set = is_listed(name, &CATALOG.names.labels);
+    match value {
+        Json::Object(set) if is_label_set => {
+            let mut set = set.0;
+            set.sort_by(|(name, _), (other, _)| name.cmp(other));
+            set.into_iter()
+                .for_each(|(name, value)| add_label(labels, &name, value));
+        }
+        Json::Text(text) if is_label_set && text.starts_with('{') => labels.merge(super::lines::labels(&text), name),
+        Json::Object(object) if object.0.is_empty() => {}
+        value if value.scalar().is_some() || value.as_object().is_some() => labels.add(name.to_owned(), value, "store"),
+        _ => {}
+    }
+}
+
+/// The traversal of one envelope.
+struct Walk<'a, 'c> {
+    converter: &'a mut RecordConverter,
+    omissions: &'a mut Omissions,
+    out: &'a mut Cursor<'c>,
+    /// The least likeness of a list that is read.
+    minimum: Content,
+}
+
+impl Walk<'_, '_> {
+    /// Writes the records in the scope's object. `is_response` is false inside a list.
+    fn object(&mut self, name: &str, scope: &Scope<'_>, outer: &Object, is_response: bool) {
+        let object = scope.object;
+        if let Some(envelope) = CATALOG.envelope_of(object) {
+            let is_set = |path: &&String| object.get(path).is_some_and(Json::is_set);
+            let partial = envelope.partial_if.iter().find(is_set);
+            self.omissions.partial = self.omissions.partial.or(partial.map(String::as_str));
+        }
+        if let Some((sample, list)) = List::from_object(object).zip(List::from_object(object)) {
+            let content = survey::list_content(name, sample, scope).own;
+            return self.list(name, list, content, scope, outer);
+        }
+        let labels = labels(scope, outer, is_response);
+        for member in members(object) {
+            let (name, value) = &*member;
+            if survey::is_ignored(object, name) {
+                continue;
+            }
+            if let Json::Object(inner) = value {
+                self.object(name, &scope.enter(inner), &labels, is_response);
+            } else if let Some(sample) = List::from_member(name, value, scope)
+                && let Some(list) = List::from_member(name, value, scope)
+            {
+                let content = survey::list_content(name, sample, scope).own;
+                self.list(name, list, content, scope, &labels);
+            }
+        }
+    }
+
+    /// Writes the records in a list. `content` is the likeness of those among its first elements.
+    fn list(&mut self, name: &str, list: List<'_>, content: Content, scope: &Scope<'_>, labels: &Object) {
+        let is_summary = is_listed(name, &CATALOG.names.summaries);
+        let minimum = if is_summary { Content::Entries } else { self.minimum };
+        let is_result = is_listed(name, &CATALOG.names.lists);
+        for element in list.elements {
+            if self.out.error.is_some() {
+                return;
+            }
+            match &*element {
+                Json::Array(page) => {
+                    let content = survey::list_content(name, List::from_array(page, scope), scope).own;
+                    self.list(name, List::from_array(page, scope), content, scope, labels);
+                }
+                Json::Object(object) if !list.has_header && is_group(&scope.enter(object), content) => {
+                    self.object(name, &scope.enter(object), labels, false);
+                }
+                _ if content >= minimum => self.record(element.into_owned(), labels),
+                other => match survey::record_content(other) {
+                    own if own >= minimum => self.record(element.into_owned(), labels),
+                    _ if is_summary => {}
+                    own if own > Content::Objects || own == Content::Objects && is_result => {
+                        self.omissions.unread_list.get_or_insert_with(|| name.to_owned());
+                        self.omissions.unread += 1;
+                    }
+                    _ => {}
+                },
+            }
+        }
+    }
+
+    fn record(&mut self, mut record: Json, labels: &Object) {
+        restore(&mut record, self.omissions);
+        write_record(self.converter, record, labels, &mut self.out.pending);
+        self.out.flush_if_full();
+    }
+}
+
+/// Returns whether an element holds records, given the likeness of the records beside it.
+fn is_group(scope: &Scope<'_>, siblings: Content) -> bool {
+    let content = survey::envelope_content(scope, Position::Element);
+    // Among records, one that lacks its time must not be taken apart, or vanish with an empty list.
+    content.is_some_and(|content| content >= siblings.min(Content::Timed))
+}
+
+/// Reads the spooled parts of a record back into memory.
+fn restore(record: &mut Json, omissions: &mut Omissions) {
+    if record.has_runs() && !spool::restore(record, &mut { MAX_RECORD_BYTES }) {
+        omissions.oversized += 1;
+    }
+}
+
+fn write_record(converter: &mut RecordConverter, record: Json, labels: &Object, out: &mut Vec<u8>) {
+    match record {
+        Json::Object(object) => converter.write(object, labels, out),
+        Json::Literal(text) if text == "null" => {}
+        Json::Text(line) | Json::Literal(line) => match parse_object(line.as_bytes()) {
+            Some(object) => converter.write(object, labels, out),
+            None if labels.0.is_empty() => {
+                out.extend_from_slice(line.trim_end().as_bytes());
+                out.push(b'\n');
+            }
+            None => converter.write(Object(vec![("message".to_owned(), Json::Text(line))]), labels, out),
+        },
+        Json::Array(_) | Json::Spooled(_) => {}
+    }
 }
 
 impl DocumentWriter {
@@ -236,105 +197,82 @@ impl DocumentWriter {
         DocumentWriter {
             converter,
             is_json_lines,
-            route: None,
-            partial: None,
+            header: Vec::new(),
+            documents: 0,
+            is_first_doubtful: false,
+            omissions: Omissions::default(),
         }
     }
 
-    /// Appends the lines of a document, or those that [`DocumentWriter::write_batch`] has left in it.
-    pub(super) fn write(&mut self, document: Json, out: &mut Vec<u8>) {
-        let route = self.route.take().or_else(|| Route::find(document.as_object()?));
-        let Some(route) = route else {
-            return match document {
-                Json::Object(record) if self.is_json_lines && CATALOG.layout_of(&record).is_some() => {
-                    self.converter.write_extended(record, out);
-                }
-                other => self.write_record(other, &Object::default(), &[], out),
-            };
-        };
-        let is_set = |path: &&String| {
-            document
-                .as_object()
-                .and_then(|root| root.get(path))
-                .is_some_and(Json::is_set)
-        };
-        let partial = route.envelope.partial_if.iter().find(is_set);
-        self.partial = self.partial.or(partial.map(String::as_str));
-        self.walk(document, &route, 0, &[], out);
+    /// Returns whether the whole input so far became one entry, although it may be a list in an unknown layout.
+    pub(super) fn is_doubtful(&self) -> bool {
+        self.documents == 1 && self.is_first_doubtful
     }
 
-    /// Removes the complete records from an unfinished document, and appends their lines.
-    pub(super) fn write_batch(&mut self, open: &mut [Frame], out: &mut Vec<u8>) {
-        let Some(route) = self.route.take().or_else(|| Route::find(outline(open)?.as_object()?)) else {
-            return;
-        };
-        let mut ancestors = Vec::new();
-        for frame in open {
-            match &mut frame.value {
-                Json::Array(items) => {
-                    self.walk(
-                        Json::Array(std::mem::take(items)),
-                        &route,
-                        ancestors.len(),
-                        &ancestors,
-                        out,
-                    );
-                    if ancestors.len() == route.keys.len() {
-                        break;
-                    }
-                }
-                Json::Object(object) if route.keys.get(ancestors.len()) == frame.key.as_ref() => {
-                    ancestors.push(&*object)
-                }
-                _ => break,
-            }
+    /// Appends the lines of a document, or of an element of an outermost array.
+    pub(super) fn write(&mut self, document: Json, is_element: bool, out: &mut Cursor<'_>) {
+        self.documents += 1;
+        if let Some(record) = table::from_pairs(&document) {
+            return self.write_single(Json::Object(record), out);
         }
-        self.route = Some(route);
-    }
-
-    /// Appends the records below a value, which the first `depth` keys of the route lead to.
-    fn walk(&mut self, value: Json, route: &Route, depth: usize, ancestors: &[&Object], out: &mut Vec<u8>) {
-        match (value, route.keys.get(depth)) {
-            (Json::Array(records), None) => {
-                let context = route.context(ancestors);
-                let names = ancestors.last().and_then(|parent| column_names(parent));
-                let names = names.as_ref().unwrap_or(&route.envelope.columns);
-                for record in records {
-                    self.write_record(record, &context, names, out);
-                }
+        if let Some(row) = table::cells(&document) {
+            return self.write_row(row, out);
+        }
+        let position = match (is_element, self.is_json_lines) {
+            (true, _) => Position::Element,
+            (false, true) => Position::Line,
+            (false, false) => Position::Document,
+        };
+        match &document {
+            Json::Array(page) => spool::items(page).for_each(|item| self.write(item.into_owned(), true, out)),
+            Json::Object(object) if self.write_envelope(object, position, out) => {}
+            Json::Object(object) if self.documents == 1 && !is_element => {
+                self.is_first_doubtful =
+                    !survey::is_entry(object, Position::Line) && survey::has_nested_list(&document);
+                self.write_single(document, out);
             }
-            (Json::Array(items), Some(_)) => {
-                for item in items {
-                    self.walk(item, route, depth, ancestors, out);
-                }
-            }
-            (Json::Object(mut object), Some(key)) => {
-                if let Some(next) = object.take(key) {
-                    self.walk(next, route, depth + 1, &[ancestors, &[&object]].concat(), out);
-                }
-            }
-            _ => {}
+            _ => self.write_single(document, out),
         }
     }
 
-    fn write_record(&mut self, record: Json, context: &Object, names: &[String], out: &mut Vec<u8>) {
+    fn write_row(&mut self, row: Vec<Json>, out: &mut Cursor<'_>) {
+        match table::header_row(&row).filter(|names| self.documents == 1 || *names == self.header) {
+            Some(names) => self.header = names,
+            None => self.write_single(Json::Object(table::from_row(row, &self.header)), out),
+        }
+    }
+
+    /// Appends the lines of an envelope. Returns false, and appends nothing, if the object is a record.
+    fn write_envelope(&mut self, object: &Object, position: Position, out: &mut Cursor<'_>) -> bool {
+        let scope = Scope {
+            object,
+            parent: None,
+            earlier_header: &self.header,
+        };
+        let Some(content) = survey::envelope_content(&scope, position) else {
+            return false;
+        };
+        let mut walk = Walk {
+            converter: &mut self.converter,
+            omissions: &mut self.omissions,
+            out,
+            minimum: content.clamp(Content::Objects, Content::Timed),
+        };
+        walk.object("", &scope, &Object::default(), position != Position::Element);
+        if let Some(header) = table::header(object) {
+            self.header = header;
+        }
+        true
+    }
+
+    fn write_single(&mut self, mut record: Json, out: &mut Cursor<'_>) {
+        restore(&mut record, &mut self.omissions);
         match record {
-            Json::Object(object) => match frame_rows(&object) {
-                Some(rows) => rows.into_iter().for_each(|row| self.converter.write(row, context, out)),
-                None => self.converter.write(object, context, out),
-            },
-            Json::Array(row) => match otlp::from_pairs(&row, "field") {
-                Some(object) => self.converter.write(object, context, out),
-                // Pages of records.
-                None if names.is_empty() && row.iter().all(|item| item.as_object().is_some()) => {
-                    row.into_iter().for_each(|item| self.write(item, out));
-                }
-                None => self.converter.write(from_row(row, names), context, out),
-            },
-            Json::Text(line) | Json::Literal(line) => {
-                out.extend_from_slice(line.trim_end().as_bytes());
-                out.push(b'\n');
+            Json::Object(record) if self.is_json_lines && CATALOG.layout_of(&record).is_some() => {
+                self.converter.write_extended(record, &mut out.pending);
             }
+            other => write_record(&mut self.converter, other, &Object::default(), &mut out.pending),
         }
+        out.flush_if_full();
     }
 }

@@ -42,7 +42,7 @@ fn may_start_export(line: &[u8]) -> bool {
 }
 
 /// Parses `{app="shop", pod="shop-1"}`, or the same as JSON.
-fn labels(text: &str) -> Object {
+pub(super) fn labels(text: &str) -> Object {
     parse_object(text.as_bytes()).unwrap_or_else(|| {
         let (mut labels, mut rest) = (Object::default(), text);
         while let Some((name, quoted)) = rest.split_once('=') {

@@ -1,23 +1,31 @@
 //! Removes the type tags of OpenTelemetry's JSON encoding.
 
-use super::catalog::is_named;
+use std::ops::Deref;
+
+use super::catalog::{CATALOG, is_listed, is_named};
 use super::value::{Json, Object};
 
-/// Returns the object that a list such as `[{"key": "a", "value": 1}]` stands for. `label` is the member with the name.
-pub(super) fn from_pairs(items: &[Json], label: &str) -> Option<Object> {
-    let member = |item: &Json| {
-        let pair = item.as_object()?;
-        let value = pair.get("value").cloned();
-        let value = value.or_else(|| (pair.0.len() == 1).then(|| Json::Literal("null".to_owned())));
-        Some((pair.scalar(label)?.to_owned(), value?))
-    };
-    items.iter().map(member).collect::<Option<_>>().map(Object)
+/// Returns the object that a list such as `[{"key": "a", "value": 1}]` stands for. An unset value may be left out.
+pub(super) fn from_pairs(items: impl Iterator<Item = impl Deref<Target = Json>>) -> Option<Object> {
+    fn member(pair: &Json) -> Option<(String, Json)> {
+        let (label, value) = match &pair.as_object()?.0[..] {
+            [label] => (label, Json::null()),
+            [label, (name, value)] | [(name, value), label] if is_named(name, "value") => (label, value.clone()),
+            _ => return None,
+        };
+        let name = label
+            .1
+            .scalar()
+            .filter(|_| is_listed(&label.0, &CATALOG.names.pair_name))?;
+        Some((name.to_owned(), value))
+    }
+    items.map(|pair| member(&pair)).collect::<Option<_>>().map(Object)
 }
 
 /// Replaces each `AnyValue` by its value, and each list of `KeyValue` by an object.
 pub(super) fn simplify(value: &mut Json) {
     match value {
-        Json::Array(items) => match from_pairs(items, "key").filter(|_| !items.is_empty()) {
+        Json::Array(items) => match from_pairs(items.iter()).filter(|_| !items.is_empty()) {
             Some(mut object) => {
                 simplify_members(&mut object);
                 *value = Json::Object(object);
@@ -31,7 +39,7 @@ pub(super) fn simplify(value: &mut Json) {
             }
             None => simplify_members(object),
         },
-        Json::Literal(_) | Json::Text(_) => {}
+        Json::Literal(_) | Json::Text(_) | Json::Spooled(_) => {}
     }
 }
 

@@ -3,15 +3,16 @@
 //! The elements of an outermost array are documents of their own. `serde_json` can neither hand over a part of an
 //! unfinished value nor resume after an error.
 
+use std::rc::Rc;
+
 use super::cursor::{Cursor, Position};
+use super::spool::Spool;
 use super::value::{Json, Object, VALUE_BYTES};
 
 /// The maximum nesting of arrays and objects.
 const MAX_DEPTH: usize = 128;
 /// The maximum size of a record in memory, in bytes.
 pub(super) const MAX_RECORD_BYTES: usize = 16 << 20;
-/// The growth in bytes after which the records of an unfinished document are handed over.
-const BATCH_BYTES: usize = 1 << 20;
 /// The length of the longest number, in bytes.
 const MAX_LITERAL_BYTES: usize = 512;
 
@@ -29,8 +30,6 @@ pub(super) enum SyntaxError {
 
 pub(super) enum Event {
     Document(Json),
-    /// The unfinished document has grown. The caller may remove records from [`Parser::open`].
-    Batch,
     /// Text between documents, without its line end.
     Text(Vec<u8>),
     /// An error, with the part of its document that came before it.
@@ -39,24 +38,26 @@ pub(super) enum Event {
 }
 
 /// An unfinished array or object.
-pub(super) struct Frame {
-    pub value: Json,
+struct Frame {
+    value: Json,
     /// The name of the member that is being read.
-    pub key: Option<String>,
+    key: Option<String>,
 }
 
 pub(super) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     /// The unfinished values, the outermost first.
-    pub open: Vec<Frame>,
+    open: Vec<Frame>,
+    /// The file for the lists of a large document. They are valid until the next call of [`Parser::next`].
+    spool: Option<Rc<Spool>>,
     /// Whether the position is inside an outermost array.
     pub is_in_array: bool,
     /// Whether there was an error, after which closing brackets may lack their opening ones.
     is_damaged: bool,
     needs_comma: bool,
-    /// The size of `open` in bytes, and the size at which the next batch is due.
+    /// The size of `open` in bytes, and the size at which its lists are next moved to the spool.
     weight: usize,
-    batch_weight: usize,
+    spool_weight: usize,
 }
 
 /// Returns whether a byte is whitespace within a line, or the record separator of RFC 7464.
@@ -74,39 +75,36 @@ fn unescape(quoted: &[u8]) -> String {
 pub(super) fn parse_object(text: &[u8]) -> Option<Object> {
     let mut input = Some(text.trim_ascii()).filter(|text| text.starts_with(b"{") && text.ends_with(b"}"))?;
     let mut output = std::io::sink();
-    let mut parser = Parser::new(Cursor::new(&mut input, &mut output));
-    loop {
-        match parser.next() {
-            Event::Document(Json::Object(object)) => return matches!(parser.next(), Event::End).then_some(object),
-            Event::Batch => {}
-            _ => return None,
-        }
+    let mut parser = Parser::new(Cursor::new(&mut input, &mut output), None);
+    match parser.next() {
+        Event::Document(Json::Object(object)) => matches!(parser.next(), Event::End).then_some(object),
+        _ => None,
     }
 }
 
 impl<'a> Parser<'a> {
-    pub(super) fn new(cursor: Cursor<'a>) -> Self {
+    pub(super) fn new(cursor: Cursor<'a>, spool: Option<Rc<Spool>>) -> Self {
         Parser {
             cursor,
             open: Vec::new(),
+            spool,
             is_in_array: false,
             is_damaged: false,
             needs_comma: false,
             weight: 0,
-            batch_weight: BATCH_BYTES,
+            spool_weight: 0,
         }
     }
 
     pub(super) fn next(&mut self) -> Event {
-        if !self.open.is_empty() {
-            // The caller has seen a batch.
-            self.weight = self.open.iter().map(|frame| frame.value.weight()).sum();
-        } else if let Some(event) = self.skip_to_document() {
-            return event;
-        } else {
-            (self.weight, self.needs_comma) = (0, false);
+        if let Some(spool) = &self.spool {
+            spool.clear();
         }
-        self.batch_weight = self.weight + BATCH_BYTES;
+        if let Some(event) = self.skip_to_document() {
+            return event;
+        }
+        (self.weight, self.needs_comma) = (0, false);
+        self.spool_weight = self.spool.as_ref().map_or(usize::MAX, |spool| spool.threshold);
         loop {
             match self.step() {
                 Ok(None) => {}
@@ -124,6 +122,14 @@ impl<'a> Parser<'a> {
             )
     }
 
+    /// Returns whether a row's first cell is at `at`: a string, or a number that is followed by a comma.
+    fn starts_row(&mut self, at: usize) -> bool {
+        let (end, after) = self
+            .cursor
+            .peek_after(at, |byte| byte.is_ascii_digit() || *byte == b'.');
+        after == Some(if end > at { b',' } else { b'"' })
+    }
+
     /// Returns whether the bracket at `at` starts an array of records, and not a line such as `[INFO] started`.
     fn starts_array(&mut self, at: usize) -> bool {
         let is_alone = self.cursor.peek_after(at + 1, is_blank).1 == Some(b'\n');
@@ -132,7 +138,7 @@ impl<'a> Parser<'a> {
             (next, Some(b']')) => matches!(self.cursor.peek_after(next + 1, is_blank).1, None | Some(b'\n')),
             (next, Some(b'[')) => {
                 let (inner, _) = self.cursor.peek_after(next + 1, u8::is_ascii_whitespace);
-                self.starts_object(inner)
+                self.starts_object(inner) || self.starts_row(inner)
             }
             (next, _) => self.starts_object(next),
         }
@@ -203,8 +209,14 @@ impl<'a> Parser<'a> {
         if let Some(document) = self.attach(value) {
             return Some(Event::Document(document));
         }
-        let is_element = matches!(self.open.last()?.value, Json::Array(_));
-        (is_element && self.weight >= self.batch_weight).then_some(Event::Batch)
+        if self.weight >= self.spool_weight
+            && let Some(spool) = &self.spool
+        {
+            self.open.iter_mut().for_each(|frame| spool.store(&mut frame.value));
+            self.weight = self.open.iter().map(|frame| frame.value.weight()).sum();
+            self.spool_weight = self.weight + spool.threshold;
+        }
+        None
     }
 
     fn skip_whitespace(&mut self) -> Result<u8, SyntaxError> {

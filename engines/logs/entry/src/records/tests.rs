@@ -18,10 +18,18 @@ impl Read for Trickle<'_> {
 
 /// Returns the output and the last report.
 fn convert(input: impl Read) -> (String, String) {
+    convert_spooling(input, SPOOL_THRESHOLD)
+}
+
+pub(super) fn convert_spooling(input: impl Read, spool_threshold: usize) -> (String, String) {
     let (mut output, problem) = (Vec::new(), RefCell::default());
     let report = |text| *problem.borrow_mut() = text;
-    RecordReader::new(input)
-        .copy(SourceSettings::default(), &mut output, &report)
+    let reader = RecordReader {
+        spool_threshold,
+        ..RecordReader::new(input)
+    };
+    reader
+        .copy(SourceSettings::default(), &std::env::temp_dir(), &mut output, &report)
         .unwrap();
     (String::from_utf8(output).unwrap(), problem.into_inner())
 }
@@ -145,10 +153,10 @@ fn ordinary_logs_are_copied_unchanged() {
         "{\"user\":1} started\n",
         "{\n  \"port\": 80\n}\nINFO started\n",
         "{\"cut\":\n{\"msg\":\"a\"}\n{\"msg\":\"b\"}\n",
-        "{\"time\":\"2027-01-02T10:00:00Z\", \"events\":[{\"timestamp\":1798884000,\"message\":\"a\"}]}\n",
+        "{\"time\":\"2027-01-02T10:00:00Z\", \"msg\":\"sent\", \"events\":[{\"timestamp\":1798884000,\"message\":\"a\"}]}\n",
         "{\"msg\":\"{\\\"level\\\":\\\"error\\\"}\", \"data\":[]}\n",
         "2027-01-02T10:00:00Z {\"msg\":\"a\"}\n",
-        "{\"order\":7,\"history\":[{\"time\":\"2027-01-02T10:00:00Z\",\"state\":\"paid\"}]}\n",
+        "{\"order\":7,\"history\":[{\"time\":\"2027-01-02T10:00:00Z\",\"state\":\"paid\"}]}\n{\"order\":8}\n",
         "{\"timestamp\":\"2027-01-02T10:00:00Z\", \"gl2_message_id\":\"a\", \"level\":3, \"message\":\"a\"}\n",
     ] {
         assert!(!is_needed(text.as_bytes()), "{text}");

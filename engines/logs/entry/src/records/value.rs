@@ -1,5 +1,7 @@
 //! A JSON value that keeps the order of its members and the spelling of its numbers.
 
+use super::spool::Run;
+
 /// The approximate memory that a value needs besides its text, in bytes.
 pub(super) const VALUE_BYTES: usize = 64;
 /// An object with more members is not searched for a name before one is added, which would take quadratic time.
@@ -12,6 +14,8 @@ pub(super) enum Json {
     Text(String),
     Array(Vec<Json>),
     Object(Object),
+    /// Elements of the array around it, or members of the object, that are in a temporary file.
+    Spooled(Run),
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -22,6 +26,31 @@ fn write_text(text: &str, out: &mut Vec<u8>) {
 }
 
 impl Json {
+    pub(super) fn null() -> Json {
+        Json::Literal("null".to_owned())
+    }
+
+    pub(super) fn as_text(&self) -> Option<&str> {
+        match self {
+            Json::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_nested(&self) -> bool {
+        matches!(self, Json::Array(_) | Json::Object(_))
+    }
+
+    /// Returns whether a part of it is in a temporary file.
+    pub(super) fn has_runs(&self) -> bool {
+        match self {
+            Json::Literal(_) | Json::Text(_) => false,
+            Json::Array(items) => items.iter().any(Json::has_runs),
+            Json::Object(object) => object.0.iter().any(|(_, value)| value.has_runs()),
+            Json::Spooled(_) => true,
+        }
+    }
+
     /// Returns the text of a string, a number or a boolean, unless it is empty.
     pub(super) fn scalar(&self) -> Option<&str> {
         match self {
@@ -56,6 +85,7 @@ impl Json {
             Json::Literal(text) | Json::Text(text) => text.len(),
             Json::Array(items) => items.iter().map(Json::weight).sum(),
             Json::Object(object) => object.0.iter().map(|(name, value)| name.len() + value.weight()).sum(),
+            Json::Spooled(_) => 0,
         };
         VALUE_BYTES + contents
     }
@@ -66,6 +96,8 @@ impl Json {
             Json::Literal(text) => out.extend_from_slice(text.as_bytes()),
             Json::Text(text) => write_text(text, out),
             Json::Object(object) => object.write(out),
+            // A record is restored before it is written.
+            Json::Spooled(_) => out.extend_from_slice(b"null"),
             Json::Array(items) => {
                 out.push(b'[');
                 for (index, item) in items.iter().enumerate() {

@@ -82,3 +82,55 @@ fn trace_of_many_blocks_is_one_entry_with_its_cause() {
     assert_eq!(log.sql("select count(*) from log where body like '%disk full'"), ["1"]);
     assert_eq!(tail(&log.query("disk"), 1).len(), 9003);
 }
+
+fn json_record(key: &str, line: &str) -> String {
+    serde_json::json!({"time": "2027-01-02T10:00:00Z", key: line}).to_string()
+}
+
+fn csv_table(line: &str) -> String {
+    let cell = line.replace('"', "\"\"");
+    format!("@timestamp,@message\n2027-01-02 10:00:00.000,\"{cell}\"\n")
+}
+
+#[test]
+fn wrappers_nest_in_any_order() {
+    let wrappers: [fn(&str) -> String; 3] = [
+        |line| json_record("log", line),
+        |line| json_record("message", line),
+        |line| format!("2027-01-02T10:00:00.000000001Z stderr F {line}"),
+    ];
+    let lines = [
+        r#"level=error msg="no stock" order=7"#,
+        r#"{"level":"error","msg":"no stock","order":7}"#,
+    ];
+    for line in lines {
+        for nested in wrappers
+            .iter()
+            .flat_map(|outer| wrappers.map(|inner| outer(&inner(line))))
+        {
+            let record = json_record("message", &nested);
+            for text in [csv_table(&nested), format!("[{record}]"), record] {
+                let found = Log::new(&text).sql(r#"select level, body, "order" from log"#);
+                assert_eq!(found, ["error|no stock|7"], "{text}");
+                assert_eq!(Log::new(&text).lines("order:7 level:error").len(), 1, "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn wrappers_beyond_the_limit_are_left_as_text() {
+    let line = "2027-01-02T10:00:00Z stdout F ".repeat(2000) + "level=error";
+    assert_eq!(Log::new(json_record("log", &line)).levels(), ["-"]);
+}
+
+#[test]
+fn json_lines_with_unusual_keys_are_read_by_their_values() {
+    let log = Log::new(concat!(
+        r#"{"receivedAt":"2030-01-01T00:00:00Z","head":{"occurredOn":1798884000000},"kind":"ERROR","_msg":"no stock"}"#,
+        "\n",
+        r#"{"receivedAt":"2030-01-01T00:00:00Z","head":{"occurredOn":1798884001000},"kind":"INFO","_msg":"paid"}"#,
+    ));
+    assert_eq!(log.times(), ["2027-01-02T10:00:00Z", "2027-01-02T10:00:01Z"]);
+    assert_eq!(log.sql("select level, body from log"), ["error|no stock", "info|paid"]);
+}

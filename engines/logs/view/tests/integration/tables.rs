@@ -98,3 +98,47 @@ fn level_in_the_message_counts_after_a_header_or_a_banner() {
     ));
     assert_eq!(log.levels(), ["-", "error", "error"]);
 }
+
+#[test]
+fn line_with_a_time_stays_in_its_quoted_cell() {
+    let log =
+        Log::new("timestamp,message\n1798884000000,\"ERROR a\n2027-01-02 10:00:00,123 INFO b\n\"\n1798884001000,c\n");
+    assert_eq!(log.levels(), ["error", "-"]);
+}
+
+#[test]
+fn messages_and_levels_may_be_spread_over_columns() {
+    let log = Log::new(
+        "timestamp,severity,textPayload,jsonPayload.message,jsonPayload.level,\"labels.\"\"k8s-pod/app\"\"\"\n\
+         2027-01-02T10:00:00Z,,ERROR no stock,,,shop\n\
+         2027-01-02T10:00:01Z,,,slow,warn,shop\n",
+    );
+    assert_eq!(
+        log.sql("select level, body from log"),
+        ["error|ERROR no stock", "warn|slow"]
+    );
+}
+
+#[test]
+fn columns_with_unusual_names_are_found_by_their_values() {
+    let log = Log::new("ingestion_time,occurred,output\n2030-01-01T00:00:00Z,1798884000,[ERROR] no stock\n");
+    assert_eq!(log.times(), ["2027-01-02T10:00:00Z"]);
+    assert_eq!(log.levels(), ["error"]);
+}
+
+#[test]
+fn single_column_has_the_times_of_its_lines() {
+    let log = Log::new("\"log_s\"\n\"2027-01-02T10:00:00Z ERROR a, b\n\"\n\"2027-01-02T10:00:01Z INFO c\n\"\n");
+    assert_eq!(log.times(), ["2027-01-02T10:00:00Z", "2027-01-02T10:00:01Z"]);
+    assert_eq!(log.levels(), ["error", "info"]);
+}
+
+#[test]
+fn json_in_a_cell_is_decoded() {
+    let log = Log::new(concat!(
+        "Date,Host,Status,labels,Content\n",
+        r#"2027-01-02T10:00:00Z,"""web""","""error""","{""app"":""shop""}",no stock"#,
+    ));
+    assert_eq!(log.sql("select level, Host from log"), ["error|web"]);
+    assert_eq!(log.lines("labels.app:shop").len(), 1);
+}
