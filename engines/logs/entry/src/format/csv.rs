@@ -16,7 +16,7 @@ use crate::stamp::{self, Stamp, Zone};
 pub(super) struct Cell {
     /// The text without quotes and padding.
     pub span: Range<usize>,
-    is_quoted: bool,
+    pub is_quoted: bool,
     /// Whether its closing quote is on a later line.
     pub is_open: bool,
 }

@@ -243,6 +243,16 @@ impl Sample {
         Some(start..time)
     }
 
+    /// Returns whether the column `zoned` has the times of the column `local`, but with a zone.
+    fn adds_zone(&self, local: usize, zoned: usize) -> bool {
+        let is_same = |row: &Vec<String>| {
+            row.get(local)
+                .zip(row.get(zoned))
+                .is_some_and(|(local, zoned)| ranking::adds_zone(local, zoned))
+        };
+        self.rows.iter().all(is_same)
+    }
+
     fn find_roles(&self, columns: &mut Columns) {
         let all = || 0..self.header.len();
         let has = |column: usize, test: fn(Stamp, &str) -> bool| {
@@ -278,6 +288,13 @@ impl Sample {
                     (columns.time, columns.date) = (Some(date.end), date);
                 }
             }
+        }
+        if let Some(local) = columns.time.filter(|_| columns.date.is_empty()) {
+            columns.time = ranked
+                .iter()
+                .copied()
+                .find(|zoned| self.adds_zone(local, *zoned))
+                .or(columns.time);
         }
         let has_levels = |column: &usize| {
             let mut values = self.values(*column).peekable();
@@ -329,7 +346,7 @@ impl Sample {
 /// Reads the lines as a table whose header is line `at`.
 fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> Option<(Columns, Sample)> {
     let after_label = lines[at].text.strip_prefix(b"#fields\t");
-    let header = split(after_label.unwrap_or(lines[at].text), delimiter);
+    let mut header = split(after_label.unwrap_or(lines[at].text), delimiter);
     let names = || header.iter().filter(|name| !name.is_empty());
     let is_wide_enough = names().count() >= 2 || is_single_column(&lines[at..], &header);
     if !is_wide_enough || choice == Choice::Detected && !are_names(&header) {
@@ -349,6 +366,16 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
         } else if !columns.is_filler(line) && (line.contains(&delimiter) || !line.starts_with(b"#")) {
             rows.push(split(line, delimiter));
         }
+    }
+    // Windows' Event Viewer gives its last column, the message, no name.
+    let has_quoted_excess = |line: &SampleLine<'_>| {
+        cells(line.text, delimiter)
+            .nth(header.len())
+            .is_some_and(|cell| cell.is_quoted)
+    };
+    if rows.iter().all(|row| row.len() == header.len() + 1) && lines[at + 1..].iter().any(has_quoted_excess) {
+        header.push("message".to_owned());
+        columns.names = field_names(&header);
     }
     let sample = Sample { header, rows };
     (choice == Choice::Explicit || sample.header.len() == 1 || sample.has_header()).then(|| {

@@ -148,15 +148,18 @@ pub(super) fn add<'a>(family: &Family, line: &'a str, parsed: &mut Parsed<'a>) {
         _ => {}
     }
     let has_payload = region == Region::Payload || region == Region::Message && body.len() < line.len();
-    let mut innermost = None;
+    let (mut innermost, mut depth) = (None, 0);
     for inner in has_payload
         .then(|| message::inner_lines(body.as_bytes()))
         .into_iter()
         .flatten()
     {
         search(innermost.insert(crate::decode::text(&inner).into_owned()));
+        depth += 1;
     }
-    if innermost.is_some() && matches!(family, Family::Json(_)) {
+    // A runtime's line shows the program's own record whole, because that has no other place for its fields.
+    let shown_depth = usize::from(!matches!(family, Family::Json(_)));
+    if depth > shown_depth {
         parsed.unescaped = innermost;
     }
     for field in found.iter_mut().filter(|field| family.identifies_writer(&field.name)) {

@@ -6,12 +6,16 @@
 use super::level::{self, Level, UNKNOWN};
 use super::message;
 use crate::records::catalog::{CATALOG, has_word, is_named};
-use crate::stamp::{self, Missing};
+use crate::stamp::{self, Missing, Zone};
 
 /// The digits of a Unix time in milliseconds. Other numbers in the range of times are more often IDs or sizes.
 const MILLISECOND_DIGITS: usize = 13;
 /// The length of `2027-01-02 10:00`. A shorter timestamp that is no number lacks its clock.
 const MIN_DATE_TIME_BYTES: usize = 16;
+
+/// Zones differ from UTC by multiples of a quarter of an hour, and by at most 14 hours. Both are in seconds.
+const ZONE_STEP: u64 = 900;
+const MAX_ZONE_OFFSET: u64 = 14 * 3600;
 
 /// The evidence for a role. Less is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +70,20 @@ fn listed(name: &str, names: &[String]) -> Option<Evidence> {
 /// Returns whether a timestamp is a date without a clock.
 pub(crate) fn is_date_only(text: &str) -> bool {
     text.len() < MIN_DATE_TIME_BYTES && !text.contains([':', 'T']) && text.parse::<f64>().is_err()
+}
+
+pub(crate) fn lacks_zone(text: &str) -> bool {
+    stamp::parse(text.as_bytes()).is_some_and(|(stamp, _)| stamp.zone == Zone::Unstated)
+}
+
+/// Returns whether `zoned` is the time `local` with a zone. Consoles export the browser's time beside the true one.
+pub(crate) fn adds_zone(local: &str, zoned: &str) -> bool {
+    let Some(((local, _), (zoned, _))) = stamp::parse(local.as_bytes()).zip(stamp::parse(zoned.as_bytes())) else {
+        return false;
+    };
+    let offset = local.secs.abs_diff(zoned.secs);
+    let is_zone_offset = offset <= MAX_ZONE_OFFSET && offset.is_multiple_of(ZONE_STEP);
+    local.zone == Zone::Unstated && matches!(zoned.zone, Zone::Offset(_)) && is_zone_offset
 }
 
 /// Ranks a value as its record's time. `name` is dotted.

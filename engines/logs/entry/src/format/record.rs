@@ -167,10 +167,13 @@ impl Sample {
 
     fn time_key(&self) -> Option<&String> {
         let is_time = |text: &str| stamp::parse(text.as_bytes()).is_some() && !ranking::is_date_only(text);
-        let has_usual = TIME.iter().any(|name| self.has_value(name, is_time));
         let usual = self.usual(&TIME);
-        if has_usual || usual.is_some_and(|name| self.has_value(name, is_time)) {
-            return usual;
+        let readable = Vec::from_iter(TIME.into_iter().filter(|name| self.has_value(name, is_time)));
+        if let Some(name) = self
+            .usual(&readable)
+            .or(usual.filter(|name| self.has_value(name, is_time)))
+        {
+            return Some(name);
         }
         // An unreadable time under a usual key is reported.
         self.best(ranking::time).or(usual)
@@ -342,6 +345,9 @@ fn offer<T>(
 pub(super) fn raw_message(line: &[u8]) -> Option<&[u8]> {
     let mut best: Option<(usize, &[u8])> = None;
     json::members(line, 0, &mut |key, value| {
+        if !may_be_in(&const { key_lengths(&BODY) }, key) {
+            return true;
+        }
         let is_message = value.len() > 2 && (value.starts_with(b"\"") || value.starts_with(b"{") && key == b"message");
         let rank = BODY
             .iter()

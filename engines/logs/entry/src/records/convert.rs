@@ -11,7 +11,7 @@ use super::value::{Json, Object};
 use super::{otlp, roles};
 use crate::format::embedded::is_reserved;
 use crate::format::level::{INFO, Level, WARN, severity};
-use crate::format::record;
+use crate::format::{ranking, record};
 use crate::settings::SourceSettings;
 use crate::stamp::Zone;
 use crate::{Entry, Field, FieldValue, Scanner};
@@ -111,15 +111,13 @@ fn set_time(record: &mut Object, path: &str, is_utc: bool) {
     let Some((text, stamp)) = record.get(path).and_then(roles::timestamp) else {
         return;
     };
+    let clock = ranking::is_date_only(text).then(|| roles::clock(record)).flatten();
+    let text = clock.map_or_else(|| text.to_owned(), |clock| format!("{text} {clock}"));
     let lacks_zone = stamp.zone == Zone::Unstated && (is_utc || path.contains("UTC"));
-    if !lacks_zone && roles::usual_time(record) == Some(path) {
+    if !lacks_zone && clock.is_none() && roles::usual_time(record) == Some(path) {
         return;
     }
-    let time = Json::Text(if lacks_zone {
-        format!("{text} UTC")
-    } else {
-        text.to_owned()
-    });
+    let time = Json::Text(if lacks_zone { format!("{text} UTC") } else { text });
     if let Some(other) = record.take("@timestamp").filter(|_| path != "@timestamp") {
         record.add(format!("{MESSAGE_PREFIX}.@timestamp"), other, MESSAGE_PREFIX);
     }

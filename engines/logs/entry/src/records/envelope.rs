@@ -215,7 +215,8 @@ impl DocumentWriter {
         if let Some(record) = table::from_pairs(&document) {
             return self.write_single(Json::Object(record), out);
         }
-        if let Some(row) = table::cells(&document) {
+        let is_page = self.header.is_empty() && document.as_array().is_some_and(survey::is_list_of_lines);
+        if let Some(row) = table::cells(&document).filter(|_| !is_page) {
             return self.write_row(row, out);
         }
         let position = match (is_element, self.is_json_lines) {

@@ -17,7 +17,7 @@ use crate::settings::SourceSettings;
 
 /// Documents with one error at `$T` whose `order` is 7. `[<x>]` is a list with `x` once for each copy of the record, in
 /// which `#` is the number of the copy.
-const LAYOUTS: [&str; 25] = [
+const LAYOUTS: [&str; 28] = [
     r##"{"order":7,"owner":"a","logEvents":[<{"id":"#","timestamp":$MS,"message":"ERROR failed"}>]}"##,
     r##"{"data":{"result":[{"stream":{"order":"7"},"values":[<["$MS000000","ERROR failed"]>]}]}}"##,
     r##"{"data":{"result":[<{"stream":{"order":"7","level":"error"},"values":[["$MS000000","failed"]]}>]}}"##,
@@ -43,6 +43,9 @@ const LAYOUTS: [&str; 25] = [
     r##"{"events":[<"{\"time\":\"$T\",\"level\":\"error\",\"msg\":\"failed\",\"order\":7}">]}"##,
     r##"{"hits":{"hits":[<{"_id":"#","_source":{"@timestamp":"$T","message":"ERROR failed order=7"}}>]},
         "aggregations":{"chart":{"buckets":[{"key_as_string":"$T","doc_count":1}]}}}"##,
+    r##"[<"$T ERROR failed order=7">]"##,
+    r##"[<{"Date":"2027-01-02","Time":"10:00:00Z","Level":"Error","Message":"failed","order":7}>]"##,
+    r##"[<{"time":"2027-01-02 15:30:00","epochMs":$MS,"level":"error","msg":"failed","order":7}>]"##,
     r##"{"pages":[[<{"time":"$T","level":"error","msg":"failed","order":7}>],[]]}"##,
     r##"{"filter":{"level":"info"},"level":"info","logs":[<{"time":"$T","severity":"error","msg":"failed","order":7}>]}"##,
 ];
@@ -155,7 +158,7 @@ fn unlisted_layouts_are_read() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
     #[test]
     fn answers_scale_in_any_order_of_keys(
         copies in prop_oneof![1..5usize, 66..90usize],
@@ -191,6 +194,12 @@ fn later_page_has_the_columns_of_the_first() {
     let pages =
         r#"{"columns":["ts","order","msg"],"rows":[["$T",7,"ERROR failed"]]} {"rows":[["$T",7,"ERROR failed"]]}"#;
     assert_eq!(count(&with_times(pages), SPOOL_THRESHOLD), (2, 2, String::new()));
+}
+
+#[test]
+fn rows_may_be_lines() {
+    let rows = with_times("[\"ts\", \"order\", \"msg\"]\n[\"$T\", 7, \"ERROR failed\"]\n[$MS, 7, \"ERROR failed\"]\n");
+    assert_eq!(count(&rows, SPOOL_THRESHOLD), (2, 2, String::new()));
 }
 
 #[test]

@@ -152,6 +152,16 @@ fn json_layout(head: &[u8], extent: Extent) -> Option<Layout> {
             let is_export = |partial: &Json| classify(partial) == FirstLine::Export;
             partial.is_some_and(|partial| !is_empty(&partial) && (is_spread || is_array || is_export(&partial)))
         }
+        Event::Document(Json::Array(row)) if !parser.is_in_array => {
+            // `["2027-01-02T10:00:00Z"] started` is text.
+            let next = parser.cursor.peek_after(0, |byte| matches!(byte, b' ' | b'\r')).1;
+            if next.is_none() && extent == Extent::Growing {
+                return None;
+            }
+            let is_log =
+                table::header_row(&row).is_some() || row.iter().any(table::is_time) || survey::is_list_of_lines(&row);
+            is_log && matches!(next, None | Some(b'\n'))
+        }
         Event::Document(first) => match classify(&first) {
             FirstLine::Export => true,
             kind => is_json_sequence(&mut parser, head, extent, &first, kind)?,

@@ -157,6 +157,8 @@ impl<'a> Parser<'a> {
                 Some(b']' | b'}') if self.is_damaged => {}
                 Some(_) if self.is_in_array => return None,
                 Some(b'[') if self.starts_array(indent) => self.is_in_array = true,
+                // A row, or a list of lines, is one document.
+                Some(b'[') if self.starts_row(indent + 1) => return None,
                 Some(_) if self.starts_object(indent) => return None,
                 Some(_) => return Some(Event::Text(self.text())),
             }

@@ -78,14 +78,29 @@ fn message_rank(path: &str, value: &Json) -> Option<Rank> {
     ranking::message(path, value.as_text()?)
 }
 
-/// Returns the path of the time, unless the JSON format finds it. A date without a clock yields to a whole time.
+/// Returns the path of the time, unless the JSON format finds it. A date without a clock yields to a whole time, and a
+/// time without a zone to the same one with a zone.
 pub(super) fn unusual_time(record: &Object) -> Option<String> {
     let usual = usual_time(record).and_then(|key| record.scalar(key));
-    if usual.is_some_and(|text| !ranking::is_date_only(text)) {
-        return None;
-    }
-    let (rank, path) = best_leaf(record, MAX_ROLE_DEPTH, time_rank)?;
-    (usual.is_none() || !rank.is_secondary).then_some(path)
+    let best = || {
+        let (rank, path) = best_leaf(record, MAX_ROLE_DEPTH, time_rank)?;
+        (usual.is_none() || !rank.is_secondary).then_some(path)
+    };
+    let unusual = usual.is_none_or(ranking::is_date_only).then(best).flatten();
+    let chosen = unusual.as_ref().and_then(|path| record.scalar(path)).or(usual)?;
+    let with_zone = |path: &str, value: &Json| {
+        time_rank(path, value).filter(|_| value.scalar().is_some_and(|text| ranking::adds_zone(chosen, text)))
+    };
+    let zoned = ranking::lacks_zone(chosen)
+        .then(|| best_leaf(record, 0, with_zone))
+        .flatten();
+    zoned.map(|(_, path)| path).or(unusual)
+}
+
+/// Returns the time of day that belongs to a date in another member.
+pub(super) fn clock(record: &Object) -> Option<&str> {
+    let is_clock = |text: &&str| stamp::parse(text.as_bytes()).is_some_and(|(stamp, _)| stamp.missing == Missing::Date);
+    named(record, &CATALOG.names.time).find_map(|(_, value)| value.scalar().filter(is_clock))
 }
 
 pub(super) fn has_time(record: &Object) -> bool {

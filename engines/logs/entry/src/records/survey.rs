@@ -78,6 +78,19 @@ fn line_content(line: &str) -> Content {
     }
 }
 
+/// Returns whether an array is a list of a log's lines, and not the cells of one row.
+pub(super) fn is_list_of_lines(array: &[Json]) -> bool {
+    let sample = Vec::from_iter(super::spool::items(array).take(SAMPLE_ITEMS));
+    let is_line = |item: &Json| {
+        item.as_text()
+            .is_some_and(|text| line_content(text) >= Content::Untimed)
+    };
+    let are_all_text = sample
+        .iter()
+        .all(|item| item.as_text().is_some() && !table::is_time(item));
+    are_all_text && sample.iter().any(|item| is_line(item))
+}
+
 /// The likeness of a list's first elements.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ListContent {

@@ -122,7 +122,7 @@ pub(super) fn header_row(row: &[Json]) -> Option<Vec<String>> {
         .then_some(names)
 }
 
-fn is_time(cell: &Json) -> bool {
+pub(super) fn is_time(cell: &Json) -> bool {
     roles::timestamp(cell).is_some_and(|(text, _)| roles::is_whole_timestamp(text))
 }
 

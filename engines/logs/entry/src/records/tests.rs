@@ -148,6 +148,8 @@ fn ordinary_logs_are_copied_unchanged() {
         "[2027-01-02 10:00:00] started\n",
         "[] started\n",
         "[[main]] started\n",
+        "[\"2027-01-02T10:00:00Z\"] started\n",
+        "[1, 2]\nstarted\n",
         "[{\"user\":1}] started\n[{\"user\":2}] stopped\n",
         "{main} started\n",
         "{\"user\":1} started\n",

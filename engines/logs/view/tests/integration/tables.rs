@@ -142,3 +142,15 @@ fn json_in_a_cell_is_decoded() {
     assert_eq!(log.sql("select level, Host from log"), ["error|web"]);
     assert_eq!(log.lines("labels.app:shop").len(), 1);
 }
+
+#[test]
+fn time_with_a_zone_wins_over_the_same_time_without() {
+    let log = Log::new("Time,Line,tsNs\n2027-01-02 15:30:00,paid,1798884000000000000\n");
+    assert_eq!(log.times(), ["2027-01-02T10:00:00Z"]);
+}
+
+#[test]
+fn quoted_column_without_a_name_is_the_message() {
+    let log = Log::new("Level,Date and Time,Source\nError,2027-01-02 10:00:00,Disk,\"bad block\nsector 7\"\n");
+    assert_eq!(log.sql("select level, body from log"), ["error|bad block\nsector 7"]);
+}
