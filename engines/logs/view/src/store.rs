@@ -436,7 +436,7 @@ pub fn copy_as_lines(input: Box<dyn Read + Send>, output: &mut dyn Write) -> io:
     let reader = RecordReader::new(CheckedReader::new(text, Arc::clone(&decoding)));
     // Otherwise the copy has the invalid bytes, and its reader reports them.
     let replaces_bytes = is_converted || reader.is_export();
-    reader.copy(SourceSettings::default(), output, &report)?;
+    reader.copy(SourceSettings::default(), &std::env::temp_dir(), output, &report)?;
     let fault = decoding.fault(0).filter(|_| replaces_bytes);
     Ok(damage.into_inner().or(fault.map(|fault| fault.to_string())))
 }
@@ -489,7 +489,10 @@ impl SpoolWriter {
             spill.is_export.store(reader.is_export(), Ordering::Relaxed)
         });
         let report = |text| update_spill(&store, |spill| *spill.note.lock() = Some(text));
-        let error = reader.copy(records.unwrap_or_default(), self, &report).err()?;
+        let directory = self.spool.dir.clone();
+        let error = reader
+            .copy(records.unwrap_or_default(), &directory, self, &report)
+            .err()?;
         let total = self.total;
         let damage = || format!("input is truncated or damaged ({error}); only the first {total} bytes were read");
         Some(self.failure.take().unwrap_or_else(damage))
