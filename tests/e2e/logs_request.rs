@@ -121,23 +121,3 @@ fn a_request_is_linked_across_hosts() {
     let errors = String::from_utf8(run("0badf00d").stderr).unwrap();
     assert!(errors.contains("nothing matched; of 3 entries"), "{errors}");
 }
-
-#[test]
-fn a_repeated_message_counts_once_with_a_notice() {
-    let house = House::new();
-    house.file(
-        "auth.log",
-        "Mar  4 15:00:00 web sshd[1]: message repeated 5 times: [ Failed password for root]\n\
-         Mar  4 15:00:01 web systemd-journald[2]: Suppressed 30 messages from ssh.service\n",
-    );
-    for command in [
-        &["logs", "query", "auth.log", "--count"][..],
-        &["logs", "stats", "auth.log"],
-    ] {
-        let errors = String::from_utf8(house.run(command).stderr).unwrap();
-        assert!(
-            errors.contains("2 entries count once each, but stand for 35"),
-            "{errors}"
-        );
-    }
-}

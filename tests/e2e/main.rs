@@ -71,6 +71,7 @@ mod logs_fields;
 mod logs_patterns;
 mod logs_questions;
 mod logs_reading;
+mod logs_repeats;
 mod logs_request;
 mod logs_rows;
 mod logs_services;

@@ -105,6 +105,45 @@ def check_filters(location, ids):
     check("a comparison also reads the others", json.loads(result.stdout)["others"] >= 2450, result)
 
 
+def check_empty_results(location):
+    for text, expected in [("status:404", 0), ("status:404 took:>1h", 0), ("status:404 absent:1", 2)]:
+        stored, copied = query(location, "-f", text), query("copy.log", "-f", text)
+        check(f"`{text}` has no match, as in a file", stored[:2] == copied[:2] == (expected, []), (stored, copied))
+
+
+def check_download(url):
+    location, now = f"{url.replace('http', 'opensearch')}/wide-*", int(time.time() * 1000)
+    for index, kind in [("wide-1", "date"), ("odd", "keyword")]:
+        body = {"settings": {"number_of_replicas": 0}, "mappings": {"properties": {"@timestamp": {"type": kind}}}, "aliases": {"both": {}}}
+        assert fetch(f"{url}/{index}", json.dumps(body), "PUT")
+    add(url, "wide-1", [{"trace_id": "4bf92f35c1"}, {"message": "sent trace_id=4bf92f35c1"}], now - 600_000, "rare")
+    add(url, "wide-1", [{"message": "served"}] * 2000, now - 500_000, "plain")
+    add(url, "odd", [{"timestamp": "2020-01-01T00:00:00Z"}], "yesterday", "odd")
+
+    def count_fetches():
+        return json.loads(fetch(f"{url}/wide-1/_stats/search"))["_all"]["total"]["search"]["fetch_total"]
+
+    status, found, errors = query(f"{location}?limit=100", "-f", "trace_id:4bf92f35c1")
+    check("the server's matches come before the limit", (status, found) == (3, ["rare0", "rare1"]), (found, errors))
+    result = run("request", "4bf92f35c1", f"{location}?limit=100", "--json")
+    check("so do those of a request", len(result.stdout.splitlines()) == 2, result)
+    status, found, errors = query(f"{location}?limit=100", "-f", "trace_id:4bf92f35c1", "--redact")
+    check("--redact sends no terms", "newest 100 of 2002 documents were read" in errors and not found, (found, errors))
+    before = count_fetches()
+    status, found, errors = query(f"{location}?limit=1500", "--tail", "1")
+    check("--tail stops after one page", (status, found) == (0, ["plain1999"]) and count_fetches() - before <= 2, (found, errors))
+    status, found, errors = query(location.replace("wide-*", "both"), "--since", "1h")
+    check("an index without dates is named, and the rest are read",
+          (status, len(found), len(errors.splitlines())) == (3, 2002, 1) and "not a date in odd" in errors, (status, len(found), errors))
+    # Unmapped text is cheap to store. 1,000 of these exceed the limit of a response.
+    body = {"settings": {"number_of_replicas": 0}, "mappings": {"dynamic": False, "properties": {"@timestamp": {"type": "date"}}}}
+    assert fetch(f"{url}/large", json.dumps(body), "PUT")
+    for batch in range(10):
+        add(url, "large", [{"message": "word " * 28_000}] * 100, now - 1000 + batch, f"large{batch}-")
+    status, found, errors = query(location.replace("wide-*", "large"), "--since", "1h")
+    check("large documents come in smaller pages", (status, len(found), len(set(found))) == (0, 1000, 1000), (status, len(found), errors))
+
+
 def check_following(bench, url, location):
     with open("followed.json", "w") as output:
         follower = bench.start(QD, "logs", "query", location, "--follow", "-f", "app:live", "--fields", "_id", "--json", stdout=output)
@@ -139,6 +178,8 @@ def check_source(bench, url):
     ids += add(url, "app-2", [{"app": "shop", "status": "502"}], now - 550_000, "other")
     add(url, "app-1", [{"app": "shop"}], now - 7_200_000, "old")
     check_filters(location, ids)
+    check_empty_results(location)
+    check_download(url)
     expect("no snapshot stays open", lambda: fetch(f"{url}/_cat/nodes?h=search.scroll_current").strip(), "0")
     check_following(bench, url, location)
 

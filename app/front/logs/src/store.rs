@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use qd_config::LogConfig;
 use qd_core::{Filter, TimeContext, follow::follow};
-use qd_logs_elasticsearch::{Client, Notice, ReadMode, Selection, StoreReader};
+use qd_logs_elasticsearch::{Client, Notice, ReadMode, Selection, StoreReader, Tail};
 use qd_logs_view::{LogPipe, View, schema};
 use tokio::runtime::Runtime;
 
@@ -16,6 +16,46 @@ pub(crate) enum Pushdown {
     /// Only the time range, because entries that do not match are needed too, or fields are parsed differently.
     Range,
     RangeAndTerms,
+}
+
+/// The documents that a command needs from a store.
+#[derive(Debug, Clone)]
+pub(crate) struct StoreQuery {
+    pub(crate) pushdown: Pushdown,
+    /// The entries that the command prints.
+    pub(crate) printed: qd_logs_view::Selection,
+    /// A word that the command looks for, besides its filters.
+    pub(crate) word: Option<String>,
+}
+
+impl From<Pushdown> for StoreQuery {
+    fn from(pushdown: Pushdown) -> Self {
+        StoreQuery {
+            pushdown,
+            printed: qd_logs_view::Selection::default(),
+            word: None,
+        }
+    }
+}
+
+impl StoreQuery {
+    /// Returns what a store can select for the command and its filters.
+    pub(crate) fn selection(&self, filters: &[String], now: &TimeContext) -> Selection {
+        let mut selection = selection(filters, self.pushdown, now);
+        if let Some(word) = self.word.as_ref().filter(|_| self.pushdown == Pushdown::RangeAndTerms) {
+            selection.prefer_word(word);
+        }
+        selection
+    }
+
+    /// Makes the reader of a view's source stop once it has the entries of `--tail`.
+    pub(crate) fn limit_download(&self, reader: &mut StoreReader, view: &View, name: &str) {
+        let Some(wanted) = self.printed.tail else { return };
+        let (view, name) = (view.clone(), name.to_owned());
+        // If the count fails, more documents are read.
+        let count_matches = move |lines| view.count_entries_in(&name, lines).unwrap_or(0);
+        reader.set_tail(Tail::new(wanted as u64, self.printed.before as u64, count_matches));
+    }
 }
 
 /// Returns whether a user's format may parse a store's lines, whose fields then differ from the server's. `own` is the

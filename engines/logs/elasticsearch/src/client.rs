@@ -8,6 +8,7 @@ use http::{
     Method, Request, StatusCode,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue},
 };
+use http_body_util::LengthLimitError;
 use qd_http::client::{self, ClientError, Connection};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -30,6 +31,7 @@ pub struct Client {
     authorization: Option<HeaderValue>,
     tls: Option<Arc<ClientConfig>>,
     connection: Option<Connection>,
+    pub(crate) max_response_bytes: usize,
 }
 
 impl std::fmt::Debug for Client {
@@ -112,6 +114,7 @@ impl Client {
             authorization: authorization(&location)?,
             tls: location.uses_tls().then(|| tls_config(&location)).transpose()?,
             connection: None,
+            max_response_bytes: MAX_RESPONSE_BYTES,
             location,
         })
     }
@@ -124,6 +127,7 @@ impl Client {
             authorization: self.authorization.clone(),
             tls: self.tls.clone(),
             connection: None,
+            max_response_bytes: self.max_response_bytes,
         }
     }
 
@@ -162,8 +166,14 @@ impl Client {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        let response = client::send(&mut connection, request, MAX_RESPONSE_BYTES).await;
-        let response = response.map_err(|error| self.request_error(error))?;
+        let response = client::send(&mut connection, request, self.max_response_bytes).await;
+        let response = response.map_err(|error| {
+            if error.is::<LengthLimitError>() {
+                Error::ResponseTooLarge(qd_core::Bytes(self.max_response_bytes as u64))
+            } else {
+                self.request_error(error)
+            }
+        })?;
         self.connection = Some(connection);
         Ok(response)
     }

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use qd_core::HumanDuration;
+use qd_core::{Bytes, HumanDuration};
 
 /// A failure to read a store.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub enum Error {
     /// The TLS handshake failed.
     #[error("TLS handshake failed: {0}; set `ca=PATH` for a private CA, or `tls=off` for plain HTTP")]
     Handshake(io::Error),
-    /// The connection failed during a request, or the response is too large.
+    /// The connection failed during a request.
     #[error("request failed: {cause}{}", if *is_encrypted { "" } else { "; if the server uses HTTPS, set `tls=on`" })]
     Request {
         /// The reason.
@@ -42,6 +42,9 @@ pub enum Error {
         /// Whether TLS was used.
         is_encrypted: bool,
     },
+    /// The response exceeds this size.
+    #[error("the response is larger than {0}")]
+    ResponseTooLarge(Bytes),
     /// The server did not respond within this time.
     #[error("request timed out after {}", HumanDuration(*.0))]
     Timeout(Duration),
@@ -68,9 +71,12 @@ pub enum Error {
     /// No index has the name or matches the pattern.
     #[error("index `{0}` not found")]
     NoIndex(String),
-    /// None of these fields is a date in all indices that have it.
+    /// None of these fields is a date in any index.
     #[error("date field not found (tried {0}): name it with `time-field=NAME`")]
     NoTimeField(String),
+    /// No index can be read, for this reason.
+    #[error("{0}: name a date field with `time-field=NAME`")]
+    TimeFieldType(String),
     /// The temporary file failed.
     #[error("cannot store the documents in a temporary file: {0}")]
     Spool(io::Error),

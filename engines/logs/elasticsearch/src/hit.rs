@@ -7,6 +7,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 /// The key from which the viewer reads a line's time.
 const TIME_KEY: &str = "@timestamp";
+/// The size of the keys and sort values around a document in a response.
+const ENVELOPE_BYTES: usize = 80;
 
 /// A document in a search response.
 #[derive(Deserialize)]
@@ -46,6 +48,16 @@ pub(crate) fn format_millis(millis: i64) -> String {
 impl Hit {
     pub(crate) fn millis(&self) -> i64 {
         self.sort.0
+    }
+
+    /// Returns the values by which the server has ordered it.
+    pub(crate) fn sort_values(&self) -> (i64, i64) {
+        self.sort
+    }
+
+    /// Returns about the number of bytes that it takes in a response.
+    pub(crate) fn size(&self) -> usize {
+        ENVELOPE_BYTES + self.index.len() + self.id.len() + self.source.as_ref().map_or(0, |source| source.get().len())
     }
 
     pub(crate) fn key(&self) -> HitKey {

@@ -48,7 +48,7 @@ impl Exclusions {
     }
 }
 
-fn any_of(queries: &[Value]) -> Option<Value> {
+pub(crate) fn any_of(queries: &[Value]) -> Option<Value> {
     (!queries.is_empty()).then(|| json!({"bool": {"should": queries, "minimum_should_match": 1}}))
 }
 

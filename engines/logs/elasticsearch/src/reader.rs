@@ -1,7 +1,7 @@
 //! Reads the newest documents of a selection, and then follows it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io::{self, Write},
     time::{Duration, Instant},
 };
@@ -13,19 +13,19 @@ use qd_core::{
     retry::Retry,
 };
 use qd_logs_entry::RecordConverter;
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    Client, Error, Selection,
+    Client, Error, Selection, Tail,
+    history::History,
     hit::{Hit, HitKey, format_millis},
     mapping::{Exclusions, Mappings},
-    scan::{self, PAGE_SIZE, Scan, SearchResponse},
+    scan::Scan,
+    search::{self, Order, Search},
     spool::PageSpool,
+    time_field::TimeField,
 };
 
-/// The usual names of the time field. The first is that of data streams, and the second that of Vector's bulk mode.
-const TIME_FIELDS: [&str; 3] = ["@timestamp", "timestamp", "time"];
 const DEFAULT_RANGE: Duration = Duration::from_secs(3600);
 const DEFAULT_LIMIT: u64 = 100_000;
 /// The default limit of a followed source, whose user waits for the first screen.
@@ -58,13 +58,6 @@ pub enum ReadMode {
     Once,
     /// The present documents and then new ones, across outages.
     Follow,
-}
-
-#[derive(Deserialize)]
-struct FieldCapabilities {
-    indices: Vec<IgnoredAny>,
-    /// The types of each field.
-    fields: BTreeMap<String, BTreeMap<String, IgnoredAny>>,
 }
 
 /// The documents that have been written and that a poll can return again.
@@ -112,9 +105,9 @@ pub struct StoreReader {
     mode: ReadMode,
     out: Box<dyn Write + Send>,
     notify: Box<dyn Fn(Notice) + Send>,
-    /// Empty until the first response.
-    time_field: String,
+    time_field: TimeField,
     exclusions: Exclusions,
+    tail: Option<Tail>,
     window: FollowWindow,
     converter: RecordConverter,
     /// The present documents, between their download and their output.
@@ -149,8 +142,9 @@ impl StoreReader {
             mode,
             out: Box::new(out),
             notify: Box::new(notify),
-            time_field: String::new(),
+            time_field: TimeField::default(),
             exclusions: Exclusions::default(),
+            tail: None,
             window,
             converter: RecordConverter::default(),
             history: None,
@@ -160,71 +154,54 @@ impl StoreReader {
         }
     }
 
+    /// Lets the download stop once it has the last matches.
+    pub fn set_tail(&mut self, tail: Tail) {
+        self.tail = Some(tail);
+    }
+
     /// Checks the login and the indices, and finds their time field.
     async fn connect(&mut self) -> Result<(), Error> {
-        let location = self.client.location.clone();
-        let candidates = location
-            .time_field
-            .as_deref()
-            .map_or(TIME_FIELDS.to_vec(), |name| vec![name]);
-        let path = format!("{}/_field_caps?fields={}", location.index, candidates.join(","));
-        let found: FieldCapabilities = self.client.send(Method::GET, &path, None).await?;
-        if found.indices.is_empty() {
-            return Err(Error::NoIndex(location.index));
+        self.time_field = TimeField::find(&mut self.client).await?;
+        for problem in &self.time_field.problems {
+            (self.notify)(Notice::Omission(format!(
+                "{problem}, whose documents are not read: name other indices, or set `time-field`"
+            )));
         }
-        let is_date = |name: &&&str| {
-            let types = found.fields.get(**name);
-            types.is_some_and(|types| types.keys().all(|kind| kind == "date" || kind == "date_nanos"))
-        };
-        let name = candidates.iter().find(is_date);
-        let name = *name.ok_or_else(|| Error::NoTimeField(candidates.join(", ")))?;
         if !self.selection.conditions.is_empty() {
-            let path = format!("{}/_mapping", location.index);
+            let path = format!("{}/_mapping", self.client.location.index);
             // Without permission to read the mappings, all terms are applied locally.
             if let Ok(mappings) = self.client.send::<Mappings>(Method::GET, &path, None).await {
                 self.exclusions = Exclusions::new(&self.selection.conditions, &mappings);
             }
         }
-        name.clone_into(&mut self.time_field);
         Ok(())
     }
 
-    fn timeout(&self) -> String {
-        format!("{}ms", self.client.location.timeout.as_millis().max(1))
-    }
-
-    /// Returns a search for the documents from `start` on. `order` is `asc` or `desc`.
-    fn search_body(&self, start: i64, order: &str) -> Value {
-        let mut range = json!({"format": "epoch_millis"});
-        // A field of nanoseconds cannot be compared with a time before 1970.
-        if start > 0 {
-            range["gte"] = start.into();
+    /// Returns a search for the documents from `start` on.
+    fn search(&self, start: i64, order: Order) -> Search {
+        Search {
+            time_field: self.time_field.clone(),
+            start,
+            end: self.selection.until.map(|until| to_millis(until) + 1),
+            required: Vec::new(),
+            excluded: self.exclusions.queries.clone(),
+            order,
+            has_source: true,
         }
-        if let Some(until) = self.selection.until {
-            range["lt"] = (to_millis(until) + 1).into();
-        }
-        let field = self.time_field.as_str();
-        json!({
-            "size": PAGE_SIZE,
-            "timeout": self.timeout(),
-            "query": {"bool": {"filter": [{"range": {field: range}}], "must_not": self.exclusions.queries}},
-            // `numeric_type` gives milliseconds in every index. `_doc` keeps equal times in the order of their arrival.
-            "sort": [{field: {"order": order, "unmapped_type": "date", "numeric_type": "date"}}, {"_doc": order}],
-        })
     }
 
     fn write_lines<'a>(&mut self, hits: impl Iterator<Item = &'a Hit>) -> Result<Vec<u8>, Error> {
         let mut lines = Vec::new();
         for hit in hits {
-            hit.write_line(&self.time_field, &mut self.converter, &mut lines)
+            hit.write_line(&self.time_field.name, &mut self.converter, &mut lines)
                 .map_err(|_| Error::InvalidResponse)?;
         }
         Ok(lines)
     }
 
     /// Reports the first partial response, and returns whether this is one.
-    fn check_partial(&mut self, page: &SearchResponse) -> bool {
-        let Some(reason) = page.partial_reason() else {
+    fn check_partial(&mut self, reason: Option<&str>) -> bool {
+        let Some(reason) = reason else {
             return false;
         };
         if !std::mem::replace(&mut self.has_reported_partial, true) {
@@ -238,17 +215,29 @@ impl StoreReader {
         self.client.location.lateness.saturating_add(grace)
     }
 
-    /// Starts the search for the present documents, newest first.
-    async fn start_history(&mut self) -> Result<Scan, Error> {
-        let body = self.search_body(self.window.start, "desc");
-        match Scan::start(&mut self.client, &body).await {
-            // A server may forbid regular expressions, with `search.allow_expensive_queries`.
-            Err(Error::Status { status: 400, .. }) if !self.exclusions.queries.is_empty() => {
-                self.exclusions = Exclusions::default();
-                let body = self.search_body(self.window.start, "desc");
-                Scan::start(&mut self.client, &body).await
+    /// Starts the searches for the present documents.
+    async fn start_history(&mut self) -> Result<History, Error> {
+        let limit = match (self.client.location.limit, self.mode) {
+            (Some(0), _) => u64::MAX,
+            (Some(limit), _) => limit,
+            (None, ReadMode::Once) => DEFAULT_LIMIT,
+            (None, ReadMode::Follow) => DEFAULT_FOLLOW_LIMIT,
+        };
+        loop {
+            let search = self.search(self.window.start, Order::NewestFirst);
+            match History::start(&mut self.client, &search, &self.selection.likely, limit).await {
+                // A server may forbid regular expressions, with `search.allow_expensive_queries`.
+                Err(Error::Status { status: 400, .. }) if !search.excluded.is_empty() => {
+                    self.exclusions = Exclusions::default();
+                }
+                result => {
+                    let mut history = result?;
+                    history
+                        .add_examples(&mut self.client, &search, &self.selection.fields)
+                        .await;
+                    return Ok(history);
+                }
             }
-            result => result,
         }
     }
 
@@ -269,10 +258,11 @@ impl StoreReader {
     /// Reports the documents that no time range can select.
     async fn report_untimed(&mut self) {
         let mut excluded = self.exclusions.queries.clone();
-        excluded.push(json!({"exists": {"field": self.time_field}}));
-        let body = json!({"size": 0, "timeout": self.timeout(), "query": {"bool": {"must_not": excluded}}});
-        let field = &self.time_field;
-        let message = match scan::search(&mut self.client, &body).await.map(|page| page.total()) {
+        let field = &self.time_field.name;
+        excluded.push(json!({"exists": {"field": field}}));
+        excluded.extend(self.time_field.unread_query());
+        let body = json!({"size": 0, "query": {"bool": {"must_not": excluded}}});
+        let message = match search::send(&mut self.client, "", body).await.map(|page| page.total()) {
             Ok(Some(0)) => return,
             Ok(_) => format!("documents without `{field}` are not read: name other indices, or set `time-field`"),
             Err(error) => format!("cannot check for documents without `{field}`: {error}"),
@@ -282,35 +272,24 @@ impl StoreReader {
 
     /// Downloads the newest documents up to the limit. After the first page, a failure only ends the search early.
     async fn read_history(&mut self) -> Result<(), Error> {
-        let limit = match (self.client.location.limit, self.mode) {
-            (Some(0), _) => u64::MAX,
-            (Some(limit), _) => limit,
-            (None, ReadMode::Once) => DEFAULT_LIMIT,
-            (None, ReadMode::Follow) => DEFAULT_FOLLOW_LIMIT,
-        };
         let mut spool = PageSpool::new().map_err(Error::Spool)?;
-        let mut scan = self.start_history().await?;
-        let total = scan.remaining();
-        self.describe_search(total);
-        let mut history = HistoryProgress::default();
-        let result = self.spool_history(&mut scan, &mut spool, limit, &mut history).await;
-        scan.close(&mut self.client).await;
-        let cause = match result {
-            Err(error) if history.count == 0 => return Err(error),
+        let mut history = self.start_history().await?;
+        self.describe_search(history.total);
+        let result = self.spool_history(&mut history, &mut spool).await;
+        history.close(&mut self.client).await;
+        let stop_cause = match result {
+            Err(error) if spool.bytes() == 0 => return Err(error),
             Err(error) => Some(error.to_string()),
-            Ok(()) if history.count >= total => None,
-            Ok(()) if history.count >= limit => Some("narrow the range or the filter, or raise `limit`".to_owned()),
-            Ok(()) if spool.bytes() >= MAX_SPOOL_BYTES => Some("the limit is 4 GiB".to_owned()),
-            // The response was partial, which has been reported.
-            Ok(()) => None,
+            Ok(()) => (spool.bytes() >= MAX_SPOOL_BYTES).then(|| "the limit is 4 GiB".to_owned()),
         };
-        if let Some(cause) = cause {
-            let (count, oldest) = (history.count, format_millis(history.oldest));
-            (self.notify)(Notice::Omission(format!(
-                "only the newest {count} of {total} documents were read, back to {oldest}: {cause}"
-            )));
+        self.check_partial(history.partial_reason.as_deref());
+        let tail = self.tail.take();
+        for gap in history.gaps(stop_cause.as_deref()) {
+            if tail.as_ref().is_none_or(|tail| tail.needs(gap.newest)) {
+                (self.notify)(Notice::Omission(gap.message));
+            }
             // Polls must not return the documents that were cut off.
-            self.window.start_at(history.oldest + 1);
+            self.window.start_at(gap.newest.saturating_add(1));
         }
         self.report_untimed().await;
         self.has_read_history = true;
@@ -318,31 +297,28 @@ impl StoreReader {
         Ok(())
     }
 
-    async fn spool_history(
-        &mut self,
-        scan: &mut Scan,
-        spool: &mut PageSpool,
-        limit: u64,
-        history: &mut HistoryProgress,
-    ) -> Result<(), Error> {
-        let mut is_partial = false;
-        while history.count < limit
-            && spool.bytes() < MAX_SPOOL_BYTES
-            && let Some(page) = scan.next_page(&mut self.client).await?
-        {
-            is_partial |= self.check_partial(&page);
-            let wanted = usize::try_from(limit - history.count).unwrap_or(usize::MAX);
-            let hits = &page.hits()[..page.hits().len().min(wanted)];
-            spool
-                .push(&self.write_lines(hits.iter().rev())?)
-                .map_err(Error::Spool)?;
-            history.count += hits.len() as u64;
-            history.oldest = hits.last().map_or(history.oldest, Hit::millis);
+    async fn spool_history(&mut self, history: &mut History, spool: &mut PageSpool) -> Result<(), Error> {
+        while spool.bytes() < MAX_SPOOL_BYTES {
+            let hits = history.next_batch(&mut self.client).await;
+            let Some(oldest) = hits.last().map(Hit::millis) else {
+                break;
+            };
+            let lines = self.write_lines(hits.iter().rev())?;
+            spool.push(&lines).map_err(Error::Spool)?;
             if self.mode == ReadMode::Follow {
-                for hit in hits {
+                for hit in &hits {
                     self.window.insert(hit);
                 }
-                self.window.advance(self.lateness(is_partial), i64::MAX);
+                self.window
+                    .advance(self.lateness(history.partial_reason.is_some()), i64::MAX);
+            }
+            if let Some(tail) = &mut self.tail {
+                tail.add(lines, hits.len() as u64, oldest);
+                // A poll would take the unread documents of its window for new ones.
+                let is_in_window = self.mode == ReadMode::Follow && oldest >= self.window.start;
+                if tail.is_satisfied() && !is_in_window {
+                    break;
+                }
             }
         }
         Ok(())
@@ -352,10 +328,10 @@ impl StoreReader {
     async fn find_new(&mut self, scan: &mut Scan) -> Result<Option<i64>, Error> {
         while let Some(page) = scan.next_page(&mut self.client).await? {
             // The documents of the failed shards may be anywhere in the window.
-            if self.check_partial(&page) {
+            if self.check_partial(page.partial_reason.as_deref()) {
                 return Ok(Some(self.window.start));
             }
-            if let Some(hit) = page.hits().iter().find(|hit| !self.window.written.contains(&hit.key())) {
+            if let Some(hit) = page.hits.iter().find(|hit| !self.window.written.contains(&hit.key())) {
                 return Ok(Some(hit.millis()));
             }
         }
@@ -366,13 +342,13 @@ impl StoreReader {
     async fn write_new(&mut self, scan: &mut Scan) -> Result<Option<String>, Error> {
         let mut partial_reason = None;
         while let Some(page) = scan.next_page(&mut self.client).await? {
-            if self.check_partial(&page) {
-                partial_reason = page.partial_reason();
+            if self.check_partial(page.partial_reason.as_deref()) {
+                partial_reason = page.partial_reason;
             }
-            let new = Vec::from_iter(page.hits().iter().filter(|hit| self.window.insert(hit)));
+            let new = Vec::from_iter(page.hits.iter().filter(|hit| self.window.insert(hit)));
             let lines = self.write_lines(new.into_iter())?;
             self.out.write_all(&lines).map_err(Error::Output)?;
-            if let Some(last) = page.hits().last() {
+            if let Some(last) = page.hits.last() {
                 self.window
                     .advance(self.lateness(partial_reason.is_some()), last.millis());
             }
@@ -382,16 +358,16 @@ impl StoreReader {
 
     /// Writes the documents that have arrived in the window, and returns the state to show.
     pub(crate) async fn poll(&mut self) -> Result<FollowState, Error> {
-        let mut listing = self.search_body(self.window.start, "asc");
-        listing["_source"] = false.into();
-        let mut scan = Scan::start_short(&mut self.client, &listing).await?;
+        let mut listing = self.search(self.window.start, Order::OldestFirst);
+        listing.has_source = false;
+        let mut scan = Scan::start(&mut self.client, listing).await?;
         let first_new = self.find_new(&mut scan).await;
         scan.close(&mut self.client).await;
         let Some(start) = first_new? else {
             return Ok(FollowState::Following);
         };
-        let body = self.search_body(start, "asc");
-        let mut scan = Scan::start_short(&mut self.client, &body).await?;
+        let search = self.search(start, Order::OldestFirst);
+        let mut scan = Scan::start(&mut self.client, search).await?;
         let partial_reason = self.write_new(&mut scan).await;
         scan.close(&mut self.client).await;
         Ok(partial_reason?.map_or(FollowState::Following, FollowState::Waiting))
@@ -400,7 +376,7 @@ impl StoreReader {
     /// Downloads the present documents without writing them, so that a caller can fail before it has any output.
     /// Otherwise the first read does so.
     pub async fn download(&mut self) -> Result<(), Error> {
-        if self.time_field.is_empty() {
+        if self.time_field.name.is_empty() {
             self.connect().await?;
         }
         if !self.has_read_history {
@@ -426,14 +402,6 @@ impl StoreReader {
         }
         Ok(())
     }
-}
-
-/// The part of the present documents that has been read.
-#[derive(Default)]
-struct HistoryProgress {
-    count: u64,
-    /// The time of the last one, in milliseconds since 1970.
-    oldest: i64,
 }
 
 impl LogSource for StoreReader {

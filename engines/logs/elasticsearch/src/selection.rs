@@ -1,7 +1,7 @@
 //! Extracts from a filter what a server can apply without losing a match.
 //!
-//! Words are never extracted: a filter finds them anywhere in a line, while the server knows only the tokens of some
-//! fields. Neither is the level, which is derived from many fields and from the message.
+//! Words never become conditions: a filter finds them anywhere in a line, while the server knows only the tokens of some
+//! fields. Neither does the level, which is derived from many fields and from the message.
 
 use std::{fmt, net::IpAddr};
 
@@ -10,6 +10,9 @@ use qd_core::{
     filter::{Expr, Op, TermKind, Test, TimeBound},
     parse_duration,
 };
+use serde_json::Value;
+
+use crate::likely;
 
 /// Keeps the regular expression for a word within the server's limit of 1,000 characters.
 const MAX_WORD_BYTES: usize = 128;
@@ -70,6 +73,10 @@ pub struct Selection {
     /// The starts and ends as typed, such as `15m`.
     bounds: Vec<[Option<String>; 2]>,
     pub(crate) conditions: Vec<Condition>,
+    /// The queries that most matches meet.
+    pub(crate) likely: Vec<Value>,
+    /// The fields that the filters compare.
+    pub(crate) fields: Vec<String>,
 }
 
 impl Selection {
@@ -98,11 +105,20 @@ impl Selection {
     pub fn add_terms(&mut self, filter: &Filter, schema: &Schema) {
         let terms = filter.query().conjuncts().iter();
         self.conditions.extend(terms.filter_map(|term| condition(term, schema)));
+        self.likely.extend(likely::query(&filter.query().expr, schema));
+        let names = filter.compared_fields().into_iter().map(|field| field.name);
+        self.fields
+            .extend(names.filter(|name| schema.get(name).is_none()).map(str::to_owned));
+    }
+
+    /// Makes the documents that contain a word the last to be cut by the limit.
+    pub fn prefer_word(&mut self, word: &str) {
+        self.likely.push(likely::phrase("*", word));
     }
 
     /// Returns whether both come from the same bounds and terms, even if at different times.
     pub fn is_equivalent(&self, other: &Selection) -> bool {
-        self.bounds == other.bounds && self.conditions == other.conditions
+        self.bounds == other.bounds && self.conditions == other.conditions && self.likely == other.likely
     }
 }
 
@@ -128,7 +144,7 @@ fn condition(expr: &Expr, schema: &Schema) -> Option<Condition> {
 }
 
 /// Returns whether a filter sees the document's own value for this name, if it has one.
-fn is_stored_field(name: &str, schema: &Schema) -> bool {
+pub(crate) fn is_stored_field(name: &str, schema: &Schema) -> bool {
     let last = name.rsplit('.').next().unwrap_or(name).to_ascii_lowercase();
     let is_rewritten = matches!(last.as_str(), "event" | "log" | "logentry" | "logs" | "raw")
         || REWRITTEN_NAMES.iter().any(|part| last.contains(part));
@@ -161,7 +177,7 @@ fn equality(text: &str) -> Option<ValueTest> {
 }
 
 /// Returns the first and last status of `5xx` or `50x`.
-fn status_class(text: &str) -> Option<(u64, u64)> {
+pub(crate) fn status_class(text: &str) -> Option<(u64, u64)> {
     let text = text.to_ascii_lowercase();
     let is_class = matches!(text.as_bytes(), [b'1'..=b'5', b'0'..=b'9' | b'x', b'x']);
     let filled = |digit| text.replace('x', digit).parse::<u64>().ok();

@@ -180,6 +180,11 @@ impl ScannedEntry<'_> {
         severity(self.level)
     }
 
+    /// Returns the number of messages that it stands for. See [`Entry::message_count`].
+    pub fn message_count(&self) -> u64 {
+        self.format.message_count(&self.head)
+    }
+
     /// Returns all lines as they were written, without the last line's end.
     pub fn raw(&self) -> &[u8] {
         self.raw

@@ -7,6 +7,9 @@ use crate::format::Format;
 
 /// Returns the span of each column of a row, in order, and whether its name announces a secret.
 pub fn columns(format: &Format, row: &[u8]) -> Vec<(Range<usize>, bool)> {
+    if crate::format::postgres_csv::is_inside_cell(format, row) {
+        return Vec::new();
+    }
     // Spans must be those of the bytes, even if they are not UTF-8.
     let to_ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { 'x' };
     let ascii = String::from_iter(row.iter().map(to_ascii));

@@ -160,14 +160,15 @@ impl Counts {
     }
 
     fn count(&mut self, index: Option<usize>, row: &Row) {
+        let count = row.line_format().map_or(1, |format| format.message_count(row.bytes()));
         let Some(index) = index else {
-            self.ungrouped += 1;
+            self.ungrouped += count;
             return;
         };
         let series = &mut self.series[index];
-        (series.count, series.level) = (series.count + 1, series.level.max(row.level));
+        (series.count, series.level) = (series.count + count, series.level.max(row.level));
         if let Some(time) = row.time {
-            series.timeline.add(time.0);
+            series.timeline.add(time.0, count);
         }
     }
 

@@ -174,7 +174,7 @@ impl ErrorCounts {
     fn add_exception(&mut self, exception: Exception, entry: &Entry<'_>) {
         let id = exception.group();
         if self.exceptions.len() >= MAX_EXCEPTIONS && !self.exceptions.contains_key(&id) {
-            self.ungrouped += 1;
+            self.ungrouped += entry.message_count();
             return;
         }
         let series = self.exceptions.entry(id).or_insert_with(|| ExceptionSeries {
@@ -184,10 +184,10 @@ impl ErrorCounts {
             level: None,
             timeline: Timeline::default(),
         });
-        series.count += 1;
+        series.count += entry.message_count();
         series.level = series.level.max(entry.level());
         if let Some(time) = entry.time() {
-            series.timeline.add(time.0);
+            series.timeline.add(time.0, entry.message_count());
         }
     }
 }

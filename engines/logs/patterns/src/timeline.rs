@@ -20,12 +20,12 @@ struct Bucket {
 pub(crate) struct Timeline(Vec<Bucket>);
 
 impl Timeline {
-    pub(crate) fn add(&mut self, at: i64) {
+    pub(crate) fn add(&mut self, at: i64, count: u64) {
         if let Some(bucket) = self.0.last_mut()
             && at >= bucket.first
             && at.abs_diff(bucket.first) < MIN_WIDTH_NANOS
         {
-            (bucket.last, bucket.count) = (bucket.last.max(at), bucket.count + 1);
+            (bucket.last, bucket.count) = (bucket.last.max(at), bucket.count + count);
             return;
         }
         if self.0.len() >= self.0.capacity().max(MIN_BUCKETS) {
@@ -34,7 +34,7 @@ impl Timeline {
         self.0.push(Bucket {
             first: at,
             last: at,
-            count: 1,
+            count,
         });
     }
 

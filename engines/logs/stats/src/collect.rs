@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use parking_lot::Mutex;
 use qd_logs_patterns::{MAX_PATTERNS, Miner, PatternId};
-use qd_logs_view::{Entry, Result, Scope, View, group_text, query_threads};
+use qd_logs_view::{Entry, RepeatCount, Result, Scope, View, group_text, query_threads};
 
 use crate::stats::SEPARATOR;
 use crate::summary::Sample;
@@ -35,14 +35,14 @@ fn push_value(key: &mut String, text: &str) {
 }
 
 impl Collector<'_> {
-    fn measure(&mut self, entry: &Entry<'_>) -> Option<(Dimension, f64)> {
+    fn measure(&mut self, entry: &Entry<'_>, count: u64) -> Option<(Dimension, f64)> {
         let name = self.query.value_name();
         let duration = (name == "duration").then(|| entry.duration()).flatten();
         let quantity = duration.map(qd_core::Quantity::Duration).or_else(|| {
             let value = entry.value(name).filter(|value| !value.is_missing())?;
             self.has_value = true;
             let quantity = value.quantity();
-            self.stats.unmeasured += u64::from(quantity.is_none());
+            self.stats.unmeasured += if quantity.is_none() { count } else { 0 };
             quantity
         })?;
         self.has_value = true;
@@ -51,15 +51,14 @@ impl Collector<'_> {
 
     /// Counts an entry. `pattern` stands for its pattern until all are known.
     fn add(&mut self, entry: &Entry<'_>, pattern: &str) {
+        let count = entry.message_count();
         let sample = Sample {
+            count,
             level: entry.level(),
-            value: self.measure(entry),
+            value: self.measure(entry, count),
         };
         let (query, stats, key) = (self.query, &mut self.stats, &mut self.key);
-        if let Some(messages) = entry.summarized_messages() {
-            stats.repeat_entries += 1;
-            stats.repeated_messages = stats.repeated_messages.saturating_add(messages);
-        }
+        stats.add_repeats(RepeatCount::from_entry(entry));
         key.clear();
         if let Some(time) = entry.time().map(|time| time.0) {
             let local = time.saturating_add(i64::from(query.utc_offset) * SECOND);
@@ -79,7 +78,7 @@ impl Collector<'_> {
                 );
             }
         } else {
-            stats.untimed += 1;
+            stats.untimed += count;
         }
         key.extend(query.bucket.map(|_| SEPARATOR));
         for name in &query.by {

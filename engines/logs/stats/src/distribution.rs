@@ -77,14 +77,20 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    /// Adds a number, unless it is not finite.
+    /// Adds a number `count` times, unless it is not finite.
     #[inline]
-    pub fn add(&mut self, value: f64) {
-        if value.is_finite() {
-            self.include(1, value, value, value);
-            self.pending.push(to_key(value));
-            self.pack_if_due();
+    pub fn add(&mut self, value: f64, count: u64) {
+        if !value.is_finite() {
+            return;
         }
+        self.include(count, value * count as f64, value, value);
+        if count > MIN_BATCH as u64 {
+            let mut counts = self.counts();
+            counts.push((to_key(value), count));
+            return self.pack(counts, MAX_EXACT_VALUES);
+        }
+        self.pending.extend(std::iter::repeat_n(to_key(value), count as usize));
+        self.pack_if_due();
     }
 
     #[inline]

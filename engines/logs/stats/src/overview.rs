@@ -125,13 +125,13 @@ impl FieldState {
         &mut self.kinds[index]
     }
 
-    fn add(&mut self, value: TypedValue<'_>, entry: u64, capacity: usize) {
+    fn add(&mut self, value: TypedValue<'_>, entry: u64, count: u64, capacity: usize) {
         let text = group_text(value);
         if std::mem::replace(&mut self.last_entry, entry) == entry || text.is_empty() {
             return;
         }
-        self.count += 1;
-        self.values.add(&text, capacity);
+        self.count += count;
+        self.values.add(&text, count, capacity);
         let quantity = value.quantity();
         let counted = self.kind(match quantity {
             Some(quantity) => ValueKind::Quantity(Dimension::from_quantity(quantity)),
@@ -142,10 +142,10 @@ impl FieldState {
             None if text == "[]" || !value.items().is_empty() => ValueKind::List,
             None => ValueKind::Text,
         });
-        counted.count += 1;
+        counted.count += count;
         if let Some(quantity) = quantity {
-            counted.values.add(quantity.as_f64());
-            if counted.values.count().is_multiple_of(2 * capacity as u64) {
+            counted.values.add(quantity.as_f64(), count);
+            if counted.values.count() % (2 * capacity as u64) < count {
                 counted.values.round_above(capacity);
             }
         }
@@ -228,11 +228,12 @@ pub(crate) fn entry_fields<'a>(entry: &'a Entry<'_>) -> Vec<(&'a str, TypedValue
 
 impl Collector {
     fn add(&mut self, entry: &Entry<'_>, max_values: usize) {
-        self.entries += 1;
-        self.timed += u64::from(entry.time().is_some());
+        let count = entry.message_count();
+        self.entries += count;
+        self.timed += u64::from(entry.time().is_some()) * count;
         for (name, value) in entry_fields(entry) {
             if let Some(field) = self.fields.get_mut(name) {
-                field.add(value, self.entries, self.capacity);
+                field.add(value, self.entries, count, self.capacity);
             } else if self.fields.len() < MAX_FIELDS {
                 self.capacity = (max_values / (self.fields.len() + 1)).clamp(MIN_FIELD_VALUES, MAX_FIELD_VALUES);
                 self.fields
@@ -241,7 +242,7 @@ impl Collector {
                 self.fields
                     .entry(name.into())
                     .or_default()
-                    .add(value, self.entries, self.capacity);
+                    .add(value, self.entries, count, self.capacity);
             } else {
                 self.is_partial = true;
             }

@@ -114,7 +114,7 @@ pub struct Report {
     pub unmeasured: u64,
     /// The number of entries without a time. The chart lacks them.
     pub untimed: u64,
-    /// The entries that count once, but stand for several messages.
+    /// The entries that stand for other messages.
     pub repeats: qd_logs_view::RepeatCount,
     /// The fields that the query names, and in which no entry has a value.
     pub missing_fields: Vec<String>,
@@ -251,7 +251,7 @@ impl Stats {
             unlisted: self.unlisted.count,
             unmeasured: other_values.fold(self.unmeasured, |sum, (_, values)| sum.saturating_add(values.count())),
             untimed: self.untimed,
-            repeats: qd_logs_view::RepeatCount::new(self.repeat_entries, self.repeated_messages),
+            repeats: self.repeats(),
             missing_fields: named
                 .filter(|name| all.count > 0 && !self.seen.contains(*name))
                 .cloned()

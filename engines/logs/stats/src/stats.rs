@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use qd_core::TimeContext;
+use qd_logs_view::RepeatCount;
 use serde::{Deserialize, Serialize};
 
 use crate::FastMap;
@@ -96,6 +97,8 @@ pub struct Stats {
     /// The number of entries like `message repeated 5 times`, and of the messages that they stand for.
     pub(crate) repeat_entries: u64,
     pub(crate) repeated_messages: u64,
+    /// The number of messages that journald has dropped.
+    pub(crate) suppressed_messages: u64,
     /// The number of entries in which the measured field is no quantity.
     pub(crate) unmeasured: u64,
     /// The fields of the query in which any entry has a value.
@@ -105,8 +108,25 @@ pub struct Stats {
 }
 
 impl Stats {
+    pub(crate) fn repeats(&self) -> RepeatCount {
+        RepeatCount {
+            entries: self.repeat_entries,
+            messages: self.repeated_messages,
+            suppressed: self.suppressed_messages,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn add_repeats(&mut self, mut repeats: RepeatCount) {
+        repeats.merge(self.repeats());
+        self.repeat_entries = repeats.entries;
+        self.repeated_messages = repeats.messages;
+        self.suppressed_messages = repeats.suppressed;
+    }
+
     /// Adds the result of the same query on other entries.
     pub fn merge(&mut self, other: Stats) {
+        self.add_repeats(other.repeats());
         if other.unlisted.count > 0 {
             let absent = self
                 .groups
@@ -129,8 +149,6 @@ impl Stats {
             .flatten()
             .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         self.untimed = self.untimed.saturating_add(other.untimed);
-        self.repeat_entries = self.repeat_entries.saturating_add(other.repeat_entries);
-        self.repeated_messages = self.repeated_messages.saturating_add(other.repeated_messages);
         self.unmeasured = self.unmeasured.saturating_add(other.unmeasured);
         self.seen.extend(other.seen);
         self.pattern_filters.extend(other.pattern_filters);

@@ -52,6 +52,8 @@ impl Dimension {
 /// The part of an entry that is counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sample {
+    /// The number of equal messages that the entry stands for.
+    pub count: u64,
     pub level: Option<Severity>,
     pub value: Option<(Dimension, f64)>,
 }
@@ -84,11 +86,11 @@ impl Summary {
 
     #[inline]
     pub(crate) fn add(&mut self, sample: Sample) {
-        self.count += 1;
-        self.errors += u64::from(sample.level >= Some(Severity::Error));
+        self.count += sample.count;
+        self.errors += u64::from(sample.level >= Some(Severity::Error)) * sample.count;
         self.has_levels |= sample.level.is_some();
         if let Some((dimension, value)) = sample.value {
-            self.distribution(dimension).add(value);
+            self.distribution(dimension).add(value, sample.count);
         }
     }
 

@@ -79,7 +79,7 @@ impl Timeline {
             _ => self.buckets.entry(floor(second, width)).or_default(),
         };
         bucket.add(sample);
-        if bucket.count.is_multiple_of(4 * MAX_EXACT_VALUES as u64) {
+        if bucket.count % (4 * MAX_EXACT_VALUES as u64) < sample.count {
             bucket.round_above(MAX_EXACT_VALUES);
         }
         if self.buckets.len() > known {

@@ -35,10 +35,10 @@ impl ValueCounter {
         self.registers.is_empty()
     }
 
-    pub(crate) fn add(&mut self, text: &str, capacity: usize) {
+    pub(crate) fn add(&mut self, text: &str, count: u64, capacity: usize) {
         let hash = foldhash::quality::FixedState::default().hash_one(text);
         let slot = self.slots.entry(hash).or_default();
-        slot.count += 1;
+        slot.count += count;
         if slot.text.is_none() && (self.registers.is_empty() || slot.count > 1) {
             let kept = &text[..text.floor_char_boundary(MAX_TEXT_BYTES)];
             slot.text = Some([kept, if kept == text { "" } else { "\u{2026}" }].concat().into());

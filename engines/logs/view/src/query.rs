@@ -1,6 +1,7 @@
 //! Counts by fields and time, and the table that queries return.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -107,7 +108,8 @@ impl Counter {
         let bucket = width
             .zip(entry.time())
             .map(|(width, at)| at.0.div_euclid(width).saturating_mul(width));
-        self.repeats.add(entry);
+        let count = entry.message_count();
+        self.repeats.merge(RepeatCount::from_entry(entry));
         self.key.clear();
         if width.is_some() {
             self.key.extend_from_slice(&bucket.unwrap_or(i64::MIN).to_le_bytes());
@@ -119,21 +121,14 @@ impl Counter {
             self.key.push(0xff);
         }
         if let Some(group) = self.groups.get_mut(&*self.key) {
-            group.count += 1;
+            group.count += count;
             return;
         }
         let values = by
             .iter()
             .map(|name| entry.group_value(name).map_or(Value::Null, group_label))
             .collect();
-        self.groups.insert(
-            (*self.key).into(),
-            Group {
-                bucket,
-                values,
-                count: 1,
-            },
-        );
+        self.groups.insert((*self.key).into(), Group { bucket, values, count });
     }
 
     /// Moves the counts of another thread here. A group is either counted whole or not listed.
@@ -189,7 +184,38 @@ impl View {
         }
     }
 
-    /// Counts the filtered entries by fields and time. Reads all of them, so do not call this on the UI thread.
+    /// Returns the number of filtered entries. Reads all of them, so do not call this on the UI thread.
+    pub fn count_entries(&self) -> Result<u64> {
+        let counts = self.fold_entries(Scope::Matching, &|| false, || 0, |count, _, _| *count += 1)?;
+        Ok(counts.into_iter().sum())
+    }
+
+    /// Returns the number of entries in `text` that would pass the filters, if it were a source of this name.
+    pub fn count_entries_in(&self, name: &str, text: Vec<u8>) -> Result<u64> {
+        let shared = self.shared();
+        let trial = View::for_queries(shared.options.clone())?;
+        if let Some(redactor) = shared.redactor.get() {
+            trial.redact_with(redactor.clone());
+        }
+        trial.set_extractors(self.extractors());
+        // Cached results belong to the sources of this view.
+        let mut filters = self.save_filters();
+        let level = filters.level.iter_mut().map(|(_, matcher)| matcher);
+        for matcher in filters
+            .filters
+            .iter_mut()
+            .map(|filter| &mut filter.matcher)
+            .chain(level)
+        {
+            *matcher = Arc::new(matcher.without_cache());
+        }
+        trial.add_reader(name, Box::new(std::io::Cursor::new(text)))?;
+        trial.restore_filters(&filters);
+        trial.count_entries()
+    }
+
+    /// Counts the messages of the filtered entries by fields and time. Reads all of them, so do not call this on the UI
+    /// thread.
     pub fn aggregate(&self, what: &Aggregate, cancelled: &dyn Fn() -> bool) -> Result<Table> {
         let width = what.bucket.map(|b| (b.as_nanos() as i64).max(1));
         let (total, share) = (Mutex::new(Counter::default()), MAX_GROUPS / query_threads());

@@ -49,12 +49,14 @@ struct Occurrences {
     wording: Wording,
     /// Never empty.
     positions: Vec<usize>,
-    times: Vec<Timestamp>,
+    /// The time of each entry, and the number of messages that it stands for.
+    times: Vec<(Timestamp, u64)>,
 }
 
 impl Occurrences {
     fn count_in(&self, span: impl RangeBounds<Timestamp>) -> u64 {
-        self.times.iter().filter(|time| span.contains(time)).count() as u64
+        let in_span = self.times.iter().filter(|(time, _)| span.contains(time));
+        in_span.map(|(_, count)| count).sum()
     }
 
     fn accompanies(&self, request: &RangeInclusive<Timestamp>) -> bool {
@@ -62,7 +64,7 @@ impl Occurrences {
     }
 
     fn rate_before(&self, end: Timestamp) -> LineRate {
-        let start = self.times.iter().copied().min().unwrap_or(end);
+        let start = self.times.iter().map(|(time, _)| *time).min().unwrap_or(end);
         LineRate::new(self.count_in(..end), end.since(start).as_secs())
     }
 
@@ -92,7 +94,9 @@ fn group(log: &ServiceLog, traffic: &Traffic) -> Vec<Occurrences> {
                 times: Vec::new(),
             });
             occurrences.positions.push(position);
-            occurrences.times.extend(entry.time);
+            occurrences
+                .times
+                .extend(entry.time.map(|time| (time, 1 + entry.further_messages)));
         }
     }
     groups.into_values().collect()
@@ -157,7 +161,11 @@ impl<'a> Context<'a, '_> {
         }
         let is_detail =
             |next: &&LogEntry| words::is_detail(&next.message.text) && !next.message.text.contains("STATEMENT:");
-        let first = group.times.iter().copied().find(|time| *time >= self.started);
+        let first = group
+            .times
+            .iter()
+            .map(|(time, _)| *time)
+            .find(|time| *time >= self.started);
         Some(Message {
             log: self.log,
             entry,
@@ -201,7 +209,7 @@ impl<'a> Context<'a, '_> {
             level: entry.level,
             status: entry.request.as_ref().map(|request| request.status),
             marks: marks.filter_map(|(mark, holds)| holds.then_some(mark)).collect(),
-            count: group.times.len() as u64,
+            count: group.count_in(..),
             recent: LineRate::new(group.count_in(self.now.before(RECENT)..), RECENT.as_secs()),
             usual: group.rate_before(onset.unwrap_or(self.now).before(USUAL_AGE)),
             new_count: group.count_in(self.now..),

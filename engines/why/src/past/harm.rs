@@ -293,7 +293,7 @@ fn downtimes<'a>(history: &'a History, access: &[&'a Log]) -> Vec<HarmWindow<'a>
 /// Returns the bursts of an error that is otherwise rare, unless the service's requests went on as before.
 fn bursts<'a>(history: &History, access: &[&Log], log: &'a Log, pattern: &[Occurrence]) -> Vec<HarmWindow<'a>> {
     let (line, count) = (&pattern[0].line, |all: &[Occurrence]| {
-        all.iter().map(|it| it.count).sum::<u32>()
+        all.iter().map(|it| it.count).fold(0, u32::saturating_add)
     });
     let class = line.message.class;
     let is_error = matches!(line.kind, EventKind::Error | EventKind::Crash | EventKind::OomKill);

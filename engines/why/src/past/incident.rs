@@ -156,7 +156,10 @@ impl<'a> Incident<'a> {
         };
         let first = (within(self.onset).next().or_else(earlier)).or_else(inside)?;
         let near = Period::new(first.period.start, wide.end);
-        let (last, count) = (within(near).next_back()?, within(near).map(|it| it.count).sum::<u32>());
+        let (last, count) = (
+            within(near).next_back()?,
+            within(near).map(|it| it.count).fold(0, u32::saturating_add),
+        );
         let is_calm = |it: &&Occurrence| {
             !near.overlaps(it.period)
                 && !windows
@@ -180,9 +183,9 @@ impl<'a> Incident<'a> {
             usual: LineRate::new(usual, calm_time.max(1).unsigned_abs()),
         });
         let later = within(Period::new(wide.end + 1, read.end)).filter(is_calm);
-        let later: u32 = later.map(|occurrence| occurrence.count).sum();
+        let later: u32 = later.map(|occurrence| occurrence.count).fold(0, u32::saturating_add);
         // A few stragglers may be requests that began during the harm.
-        let goes_on = later >= MIN_REPEATS && 2 * later >= count;
+        let goes_on = later >= MIN_REPEATS && later.saturating_mul(2) >= count;
         rates
             .marks
             .extend((kind == EventKind::Error && goes_on).then_some(Mark::Outlasts));
@@ -225,7 +228,8 @@ impl<'a> Incident<'a> {
                 let subject = clue.line.subject;
                 let is_server = !self.history.parties[subject].endpoints.is_empty();
                 // A program that serves nobody is on the path only if it logs about as many errors as requests fail.
-                let is_matched = self.is_coextensive(clue) && (is_server || 2 * clue.count >= self.harm.count);
+                let is_matched =
+                    self.is_coextensive(clue) && (is_server || clue.count.saturating_mul(2) >= self.harm.count);
                 if is_matched || self.depths.contains_key(&clue.log.owner) {
                     let depth = *self.depths.entry(subject).or_insert(1);
                     if let Some(callee) = clue.callee {

@@ -139,7 +139,7 @@ impl Stream {
     }
 
     /// Returns an estimate of the added bytes.
-    fn add_line(&mut self, line: Line, time: i64, step: i64) -> usize {
+    fn add_line(&mut self, line: Line, count: u32, time: i64, step: i64) -> usize {
         let (message, index) = (&line.message, usize::from(line.kind == EventKind::Other));
         let miner = self.miners[index].get_or_insert_with(|| Miner::new(MAX_PATTERNS));
         let template = miner.add(message.text.split(", client: ").next().unwrap_or_default());
@@ -155,7 +155,7 @@ impl Stream {
         let (line, bytes) = match pattern.last_mut() {
             Some(last) if last.period.start / step == time / step => {
                 last.period.include(time);
-                last.count += 1;
+                last.count = last.count.saturating_add(count);
                 return 0;
             }
             Some(last) if (time - last.period.end).abs() < EXAMPLE_PAUSE => (Rc::clone(&last.line), 0),
@@ -166,7 +166,7 @@ impl Stream {
         };
         pattern.push(Occurrence {
             period: Period::at(time),
-            count: 1,
+            count,
             line,
         });
         bytes + size_of::<Occurrence>()
@@ -260,9 +260,10 @@ impl Recorder {
             stream.add_request(entry, request, parsed.duration.map(|it| it.as_secs_f64()), time, step);
             self.bytes += (stream.traffic.len() - buckets) * ITEM_BYTES;
         }
+        let count = u32::try_from(entry.message_count()).unwrap_or(u32::MAX);
         for line in lines {
             if line.kind != EventKind::Other || self.bytes < MAX_BYTES / 4 {
-                self.bytes += stream.add_line(line, time, step);
+                self.bytes += stream.add_line(line, count, time, step);
             }
         }
     }

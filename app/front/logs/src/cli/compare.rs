@@ -40,7 +40,7 @@ pub(super) fn run(
     } else {
         Pushdown::Nothing
     };
-    let input = Input::open_with(cli, args, reading, LogExtent::Present, pushdown)?;
+    let input = Input::open_with(cli, args, reading, LogExtent::Present, pushdown.into())?;
     let now = qd_kit::now();
     let collect = || Comparison::collect(&input.view, &|_| now.clone(), &|| false);
     let mut comparison = with_progress(&input.view, collect).map_err(Failure::failed)?;

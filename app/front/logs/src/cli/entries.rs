@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use qd_command::{Cli, Failure, output::print_stderr};
-use qd_logs_view::{Aggregate, Error, ExportFormat, Selection, View};
+use qd_logs_view::{Error, ExportFormat, Selection, View};
 use qd_pane::service_logs::LogExtent;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     progress::with_progress,
     readable::ReadablePrinter,
 };
-use crate::store::Pushdown;
+use crate::store::{Pushdown, StoreQuery};
 
 /// The maximum number of columns that `--fields all` adds.
 const MAX_FIELD_COLUMNS: usize = 1000;
@@ -58,7 +58,11 @@ pub(super) fn run(cli: &Cli, args: &QueryArgs, limit: Option<usize>) -> Result<(
     } else {
         Pushdown::RangeAndTerms
     };
-    let mut input = Input::open_with(cli, &args.input, &args.reading, extent, pushdown)?;
+    let query = StoreQuery {
+        printed: selection,
+        ..pushdown.into()
+    };
+    let mut input = Input::open_with(cli, &args.input, &args.reading, extent, query)?;
     let view = input.view.clone();
     let mut all_fields = Vec::new();
     if args.wants_all_fields() && args.output == OutputFormat::Csv {
@@ -100,9 +104,8 @@ pub(super) fn run(cli: &Cli, args: &QueryArgs, limit: Option<usize>) -> Result<(
 
 /// Reports the matches that a limit has left out. Those of a long input are not counted, which would undo its purpose.
 fn report_further_matches(view: &View, shown: u64) {
-    let count = || view.aggregate(&Aggregate::default(), &|| false).ok()?.rows.pop()?.pop();
-    match view.is_small().then(count).flatten() {
-        Some(qd_core::Value::Uint(total)) => report_limit(Some(shown as usize), total as usize, "entries"),
+    match view.is_small().then(|| view.count_entries()) {
+        Some(Ok(total)) => report_limit(Some(shown as usize), total as usize, "entries"),
         _ => print_stderr(&format!("stopped at the limit of {shown}; further entries may match")),
     }
 }

@@ -20,7 +20,7 @@ use qd_pane::service_logs::{LogExtent, LogReader};
 use super::args::{InputArgs, ReadingArgs};
 use crate::{
     services::JOURNAL,
-    store::{self, Pushdown, StoreSource},
+    store::{self, Pushdown, StoreQuery, StoreSource},
 };
 
 /// The exit status when a part of the input or of the result was left out.
@@ -60,7 +60,13 @@ fn add_from_reader(view: &View, reader: &LogReader, location: &str, extent: LogE
 }
 
 /// Adds a store, and downloads its present documents.
-fn add_store(view: &View, location: &str, selection: Selection, extent: LogExtent) -> Result<(), Failure> {
+fn add_store(
+    view: &View,
+    location: &str,
+    selection: Selection,
+    query: &StoreQuery,
+    extent: LogExtent,
+) -> Result<(), Failure> {
     let location: Location = location.parse().map_err(Failure::usage)?;
     let name = location.name();
     let failure = |error| Failure::failed(format!("{name}: {error}"));
@@ -73,6 +79,7 @@ fn add_store(view: &View, location: &str, selection: Selection, extent: LogExten
     let (source, runtime) = (StoreSource::add(view, &name)?, store::runtime()?);
     let pipe = Arc::clone(&source.pipe);
     let mut reader = source.into_reader(client, selection, mode);
+    query.limit_download(&mut reader, view, &name);
     runtime.block_on(reader.download()).map_err(failure)?;
     let feed = move || runtime.block_on(store::feed(reader, &pipe, mode));
     std::thread::Builder::new()
@@ -169,7 +176,7 @@ pub(super) struct Input<'a> {
 
 impl<'a> Input<'a> {
     pub(super) fn open(cli: &Cli, args: &'a InputArgs, reading: &ReadingArgs) -> Result<Self, Failure> {
-        Self::open_with(cli, args, reading, LogExtent::Present, Pushdown::RangeAndTerms)
+        Self::open_with(cli, args, reading, LogExtent::Present, Pushdown::RangeAndTerms.into())
     }
 
     /// As [`Input::open`], but it can follow the logs, and keep a store from applying the filters.
@@ -178,7 +185,7 @@ impl<'a> Input<'a> {
         args: &'a InputArgs,
         reading: &ReadingArgs,
         extent: LogExtent,
-        mut pushdown: Pushdown,
+        mut query: StoreQuery,
     ) -> Result<Self, Failure> {
         args.check_paths()?;
         let (config, started) = (log_config(cli), now());
@@ -193,7 +200,7 @@ impl<'a> Input<'a> {
             args.check_redactable(reading)?;
             view.redact_with(redactor);
             // A store would apply the terms to its documents, which have the secrets.
-            pushdown = pushdown.min(Pushdown::Range);
+            query.pushdown = query.pushdown.min(Pushdown::Range);
         }
         view.set_extractors(reading.extractors()?);
         for path in args.paths.iter().filter(|path| !Location::has_scheme(path)) {
@@ -245,12 +252,12 @@ impl<'a> Input<'a> {
             view.set_level(Some(level.parse::<Severity>().map_err(Failure::usage)?));
         }
         if store::has_user_format(&config, reading.get("format")) || !view.extractors().is_empty() {
-            pushdown = pushdown.min(Pushdown::Range);
+            query.pushdown = query.pushdown.min(Pushdown::Range);
         }
         // A store is searched last, so that an invalid filter fails at once.
         for path in args.paths.iter().filter(|path| Location::has_scheme(path)) {
             let filters = Vec::from_iter(args.filter.iter().cloned().chain(args.time.to_filter()?));
-            add_store(&view, path, store::selection(&filters, pushdown, &started), extent)?;
+            add_store(&view, path, query.selection(&filters, &started), &query, extent)?;
         }
         Ok(Self {
             view,

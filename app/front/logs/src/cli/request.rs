@@ -6,6 +6,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use qd_command::{Cli, Failure, output};
 use qd_kit::format::plural;
 use qd_logs_view::{EntryEncoder, Error, ExportFormat, FilterKind, Job, RequestIds, Selection, View, plain};
+use qd_pane::service_logs::LogExtent;
 
 use super::{
     args::{InputArgs, OutputFormat, ReadingArgs},
@@ -13,6 +14,7 @@ use super::{
     progress::with_progress,
     readable::ReadablePrinter,
 };
+use crate::store::{Pushdown, StoreQuery};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RequestArgs {
@@ -32,7 +34,11 @@ pub(crate) fn run(cli: &Cli, args: &RequestArgs) -> Result<(), Failure> {
     let mut selection = Selection::default();
     selection.limit = args.input.result_limit(0)?;
     selection.needs_numbers = args.json;
-    let input = Input::open(cli, &args.input, &args.reading)?;
+    let query = StoreQuery {
+        word: Some(args.id.clone()),
+        ..Pushdown::RangeAndTerms.into()
+    };
+    let input = Input::open_with(cli, &args.input, &args.reading, LogExtent::Present, query)?;
     let view = &input.view;
     let complete = || {
         view.complete_request(RequestIds::new(args.id.clone()))

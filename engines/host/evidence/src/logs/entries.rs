@@ -101,7 +101,7 @@ impl Outcome {
             error,
             request: status.map(|status| Request::new(entry, status)),
             work,
-            weight,
+            weight: weight * entry.message_count() as f64,
         }
     }
 }
@@ -195,6 +195,14 @@ mod tests {
                 .map(|entry| (entry.is_success, entry.is_error)),
         );
         assert_eq!(outcomes, [(true, false), (false, true), (false, false)]);
+    }
+
+    #[test]
+    fn a_syslog_daemons_summary_weighs_as_its_messages() {
+        let text = "Jan  1 10:00:00 web shop[7]: message repeated 500 times: [ ERROR cannot pay]\n";
+        let events = scan(text, |entry| event(entry, None, Timestamp(0), 2.0));
+        assert_eq!(events[0].weight.round() as u64, 1000);
+        assert_eq!(events[0].error.as_ref().unwrap().text, "cannot pay");
     }
 
     #[test]

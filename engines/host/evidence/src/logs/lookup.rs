@@ -159,6 +159,8 @@ pub struct LogEntry {
     pub peer: Option<Endpoint>,
     /// Whether it reports a unit of work that succeeded: a request, or one of the program's known messages.
     pub is_success: bool,
+    /// The number of equal messages that it stands for besides itself, as a syslog daemon's summary does.
+    pub further_messages: u64,
     /// It is `None` until the message is classified.
     meaning: Option<Meaning>,
 }
@@ -259,6 +261,7 @@ impl LogEntry {
             message,
             meaning,
             duration: entry.duration(),
+            further_messages: entry.message_count() - 1,
             program: program.filter(|name| !name.is_empty()),
             request,
         }

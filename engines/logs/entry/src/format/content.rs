@@ -7,7 +7,7 @@ use super::access_tail::Tail;
 use super::fields::{Field, FieldValue, Parsed};
 use super::statement::{self, Statement};
 use super::text::{as_text, without_colours};
-use super::{Family, Format, access, elb, http, mysql, phrase, positional, postgres, record};
+use super::{Family, Format, access, elb, http, mysql, phrase, positional, postgres_csv, record};
 
 /// How to get a line's duration without parsing it.
 pub(crate) enum DurationHint<'a> {
@@ -180,7 +180,7 @@ impl<'a> Content<'a> {
 }
 
 fn text_fields(text: &str, may_be_request: bool) -> Vec<Field<'_>> {
-    if let Some(fields) = postgres::csv_fields(text).or_else(|| elb::wrapped_fields(text)) {
+    if let Some(fields) = postgres_csv::wrapped_fields(text).or_else(|| elb::wrapped_fields(text)) {
         return fields;
     }
     let mut fields = positional::fields(text);

@@ -157,17 +157,13 @@ fn exclusive_format(lines: &[SampleLine<'_>], warnings: &mut Vec<String>) -> Opt
 }
 
 /// Returns the format of timestamped lines, named after the well-known pattern that most of them match.
-fn timed_format(lines: &[&[u8]], words: usize, is_main: bool) -> Format {
-    let mut layout = Layout {
-        words,
-        ..Layout::LEADING
-    };
+fn timed_format(lines: &[&[u8]], mut layout: Layout, is_main: bool) -> Format {
     let after: Vec<&[u8]> = lines
         .iter()
         .filter_map(|line| Some(&line[layout.find(line)?.end..]))
         .collect();
     layout.level = header::learn(&after);
-    if layout.level == LevelRule::Strict && words > 0 {
+    if layout.level == LevelRule::Strict && layout.words > 0 {
         let has_level = |line: &&&[u8]| layout.quick(line, true).is_some_and(|quick| quick.level != UNKNOWN);
         if lines.iter().filter(has_level).count() * 2 > lines.len() {
             layout.level = LevelRule::Lenient;
@@ -252,25 +248,22 @@ impl<'a> Detection<'a> {
         usual.filter(|run| self.is_main(run.len())).map_or(0, |run| run[0])
     }
 
-    fn add_timed(&mut self) {
+    fn add_timed(&mut self, modified: i64) {
         let leading = self.taken_by(&Format::new("", Family::Timed(Layout::LEADING), true));
         if !leading.is_empty() {
-            self.add(timed_format(&leading, 0, self.is_main(leading.len())));
+            self.add(timed_format(&leading, Layout::LEADING, self.is_main(leading.len())));
         }
         let is_all_indented = self.found.is_empty() && self.open.iter().all(|line| is_trace(line.text));
         let candidates = self.open.iter().filter(|line| is_all_indented || !is_trace(line.text));
-        let (lines, mut positions): (Vec<&[u8]>, Vec<usize>) = candidates
-            .filter_map(|line| Some((line.text, timed::search(line.text)?.words)))
-            .unzip();
-        positions.sort_unstable();
-        let usual = positions.chunk_by(|a, b| a == b).max_by_key(|run| run.len());
-        if let Some(usual) = usual.filter(|usual| usual[0] > 0 && self.is_main(usual.len())) {
-            self.add(timed_format(&lines, usual[0], true));
+        let mut lines = Vec::from_iter(candidates.map(|line| line.text));
+        if let Some((layout, _)) = Layout::learn(&lines, modified).filter(|(_, count)| self.is_main(*count)) {
+            lines.retain(|line| layout.find(line).is_some());
+            self.add(timed_format(&lines, layout, true));
         }
     }
 }
 
-fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
+fn detect_formats(lines: &[SampleLine<'_>], user: &[Format], modified: i64) -> Profile {
     // Text before the first entry is a preamble, and is not representative of the rest.
     let is_plain = |line: &&SampleLine<'_>| !line.text.starts_with(b"{") && timed::search(line.text).is_none();
     let preamble = Some(lines.iter().take_while(is_plain).count())
@@ -309,7 +302,7 @@ fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
             others.push(format);
         }
     }
-    detection.add_timed();
+    detection.add_timed(modified);
     let is_leading =
         |(format, _): &(Format, usize)| matches!(&format.0.family, Family::Timed(layout) if layout.words == 0);
     if !detection.found.iter().any(is_leading) {
@@ -363,7 +356,8 @@ fn is_json_document(lines: &[SampleLine<'_>]) -> bool {
 /// Returns the format of CSV or TSV, unless one of the user's formats reads its lines.
 fn table_format(lines: &[SampleLine<'_>], user: &[Format], warnings: &mut Vec<String>) -> Option<Format> {
     let is_defined = user.iter().any(|format| lines.iter().any(|line| format.takes(line)));
-    (!is_defined).then(|| csv_header::detect(lines, Choice::Detected, warnings))?
+    (!is_defined)
+        .then(|| super::postgres_csv::detect(lines).or_else(|| csv_header::detect(lines, Choice::Detected, warnings)))?
 }
 
 /// Returns a warning if a chosen format takes no line, or if that of an access log leaves some out.
@@ -405,7 +399,7 @@ pub fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modified: i64
             .or_else(|| table_format(&lines, &reading.formats, &mut warnings))
         {
             Some(format) => Profile::only(vec![format]),
-            None => detect_formats(&lines, &reading.formats),
+            None => detect_formats(&lines, &reading.formats, modified),
         },
     };
     warnings.extend(crate::decode::legacy_warning(lines.iter().map(|line| line.text)));

@@ -258,6 +258,11 @@ fn php(text: &[u8]) -> Option<Level> {
 
 /// Returns the level among the first fields of `text`, or [`UNKNOWN`].
 pub(super) fn level(text: &[u8], rule: LevelRule) -> Level {
+    if text.starts_with(b",")
+        && let Some(level) = super::postgres_csv::level(text)
+    {
+        return level;
+    }
     if rule == LevelRule::Strict && super::prose::first_word(text).is_some_and(|word| level_word(word).is_none()) {
         return UNKNOWN;
     }

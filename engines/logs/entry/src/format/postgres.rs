@@ -1,24 +1,14 @@
 //! PostgreSQL's messages, whose `DETAIL`, `STATEMENT` and other parts each repeat the `log_line_prefix`.
 
 use std::num::NonZeroU32;
-use std::ops::Range;
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-use super::fields::Field;
-use super::fold::{Dialect, quoted_length};
+use super::fields::{FieldValue, Parsed};
+use super::fold::Dialect;
+use super::postgres_csv;
 use super::statement::Statement;
-use super::text::{part, starts_with_any};
-
-/// The columns of `csvlog` after the time. Those without a name are no fields.
-#[rustfmt::skip]
-const CSV_COLUMNS: [&str; 22] = [
-    "user", "db", "pid", "connection_from", "session_id", "", "command_tag", "", "", "", "", "sql_state_code", "", "",
-    "", "", "", "", "", "", "", "application_name",
-];
-const CSV_MESSAGE: usize = 12;
-const CSV_QUERY: usize = 18;
 
 static LABEL_END: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(":  "));
 
@@ -73,60 +63,25 @@ pub(super) fn statement_start(line: &str) -> Option<usize> {
     Some(line.len() - text.len())
 }
 
-/// Returns the spans of the columns after the time, with their quotes, if this is a record of `csvlog`.
-fn csv_columns(record: &str) -> Option<Vec<Range<usize>>> {
-    let b = record.as_bytes();
-    memchr::memchr_iter(b',', b).nth(CSV_MESSAGE)?;
-    let mut end = record.find(',')?;
-    let next = || {
-        let start = end + 1;
-        let rest = b.get(start..)?;
-        let quoted = if rest.starts_with(b"\"") {
-            quoted_length(rest, false)
-        } else {
-            0
-        };
-        end = memchr::memchr(b',', &rest[quoted..]).map_or(b.len(), |at| start + quoted + at);
-        Some(start..end)
+/// Returns the statement of a record of `csvlog` or `jsonlog` whose fields have been parsed.
+pub(super) fn record_statement(parsed: &Parsed<'_>) -> Option<Statement> {
+    parsed.get("error_severity")?;
+    let text = |name| match parsed.get(name)? {
+        FieldValue::Str(text) => Some(&**text),
+        _ => None,
     };
-    let columns = Vec::from_iter(std::iter::from_fn(next).take(CSV_COLUMNS.len()));
-    let [severity, state, _] = columns.get(CSV_MESSAGE - 2..=CSV_MESSAGE)? else {
-        return None;
-    };
-    let is_severity = starts_with_any(&b[severity.clone()], "LOG|ERROR|FATAL|PANIC|WARNING|NOTICE|INFO|DEBUG");
-    (is_severity && state.len() == 5).then_some(columns)
-}
-
-fn csv_text(column: &str) -> String {
-    let inner = column
-        .strip_prefix('"')
-        .map(|rest| rest.strip_suffix('"').unwrap_or(rest));
-    inner.unwrap_or(column).replace("\"\"", "\"")
-}
-
-/// Returns the fields in the first line of a record of `csvlog`.
-pub(super) fn csv_fields(line: &str) -> Option<Vec<Field<'_>>> {
-    let columns = CSV_COLUMNS.into_iter().zip(csv_columns(line)?);
-    let fields = columns
-        .filter(|(name, span)| !name.is_empty() && !span.is_empty())
-        .filter_map(|(name, span)| {
-            let quote = usize::from(matches!(line.as_bytes()[span.clone()], [b'"', .., b'"']));
-            part(line, name, span.start + quote..span.end - quote)
-        });
-    Some(fields.collect())
+    let labelled = format!("LOG: {}", text("message")?);
+    match statement_start(&labelled) {
+        Some(start) => Some(Statement::subject(&labelled[start..], Dialect::Standard)),
+        None => text("query").map(Statement::context),
+    }
 }
 
 /// Returns the statement that a message logs, or the one during which it was logged.
 pub(super) fn statement(first: &str, later_lines: &dyn Fn() -> String) -> Option<Statement> {
     let start = statement_start(first);
-    if csv_columns(first).is_some() {
-        let record = first.to_owned() + &later_lines();
-        let columns = csv_columns(&record)?;
-        if let Some(text) = start.and_then(|start| record.get(start..columns[CSV_MESSAGE].end)) {
-            return Some(Statement::subject(&csv_text(&format!("\"{text}")), Dialect::Standard));
-        }
-        let query = columns.get(CSV_QUERY).filter(|span| !span.is_empty())?;
-        return Some(Statement::context(&csv_text(&record[query.clone()])));
+    if postgres_csv::is_record(first.as_bytes()) {
+        return postgres_csv::statement(&(first.to_owned() + &later_lines()), start);
     }
     if start.is_none() && label(first.as_bytes()).is_none() {
         return None;

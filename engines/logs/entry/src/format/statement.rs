@@ -134,14 +134,16 @@ fn mongodb_record(parsed: &Parsed<'_>) -> Option<Statement> {
 
 /// Returns the statement in a record's fields.
 pub(super) fn from_fields(parsed: &Parsed<'_>) -> Option<Statement> {
-    mongodb_record(parsed).or_else(|| {
-        parsed.fields.iter().find_map(|field| match &field.value {
-            FieldValue::Str(text) if is_sql(text) => {
-                let name = field.name.rsplit('.').next()?.to_ascii_lowercase();
-                matches!(&*name, "sql" | "query" | "statement" | "sql_text" | "commandtext")
-                    .then(|| Statement::context(text))
-            }
-            _ => None,
+    mongodb_record(parsed)
+        .or_else(|| postgres::record_statement(parsed))
+        .or_else(|| {
+            parsed.fields.iter().find_map(|field| match &field.value {
+                FieldValue::Str(text) if is_sql(text) => {
+                    let name = field.name.rsplit('.').next()?.to_ascii_lowercase();
+                    matches!(&*name, "sql" | "query" | "statement" | "sql_text" | "commandtext")
+                        .then(|| Statement::context(text))
+                }
+                _ => None,
+            })
         })
-    })
 }

@@ -2,15 +2,22 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::LazyLock;
 
-use memchr::{memchr, memchr2};
+use memchr::{memchr, memchr2, memmem};
 
 use super::fields::{Field, FieldValue, Parsed};
 use super::header::{self, LevelRule};
 use super::level::{self, UNKNOWN};
 use super::text::{as_text, closing, part, unescape, word_end};
-use super::{Quick, crash, message, writer_id};
+use super::{Family, Format, Quick, crash, message, reader, repeats, writer_id};
 use crate::stamp::{self, Missing, Stamp};
+
+/// The field with the number of messages that a daemon's summary stands for.
+const REPEATED_FIELD: &str = "repeated";
+
+/// The word that every summary has. Most lines lack it, and need not be parsed.
+static SUMMARY_WORD: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new(" repeated "));
 
 /// Parses a leading `<PRI>`. Returns the priority and its end.
 fn pri(b: &[u8]) -> Option<(i64, usize)> {
@@ -67,8 +74,51 @@ fn split(b: &[u8]) -> Option<(Option<Stamp>, Range<usize>, usize)> {
     Some((stamp, end..body, body))
 }
 
-pub(super) fn body_start(b: &[u8]) -> Option<usize> {
-    split(b).map(|(_, _, body)| body)
+/// Returns the program's own text in a message, which rsyslog may have quoted in a summary.
+#[inline]
+fn unquoted(message: &[u8]) -> &[u8] {
+    repeats::quoting_summary(message).map_or(message, |summary| &message[summary.text])
+}
+
+/// Returns the program's own text in a line.
+pub(super) fn body(b: &[u8]) -> Option<&[u8]> {
+    b.get(split(b)?.2..).map(unquoted)
+}
+
+/// Returns the number in a daemon's summary.
+fn repeat_count(b: &[u8]) -> Option<u64> {
+    let (_, is_rfc_5424) = timestamp_start(b);
+    let (_, writer, body) = split(b)?;
+    let program = if is_rfc_5424 {
+        b[writer]
+            .trim_ascii_start()
+            .split(|c| *c == b' ')
+            .nth(1)
+            .filter(|name| *name != b"-")
+    } else {
+        Parts::new(b, writer.start).program.map(|span| &b[span])
+    };
+    repeats::summary(program, &b[body..]).map(|summary| summary.count)
+}
+
+impl Format {
+    /// Returns the number of messages that a line in this format stands for. See [`crate::Entry::message_count`].
+    #[inline]
+    pub fn message_count(&self, line: &[u8]) -> u64 {
+        let may_be_summary = matches!(self.0.family, Family::Syslog) && SUMMARY_WORD.find(line).is_some();
+        let count = may_be_summary.then(|| repeat_count(&reader::clean(line, false)));
+        count.flatten().unwrap_or(1)
+    }
+
+    /// Returns the field that names the program, in the formats of the system's logs.
+    #[inline]
+    pub(crate) fn writer_field(&self) -> Option<&'static str> {
+        match self.0.family {
+            Family::Syslog => Some("program"),
+            Family::Journald => Some("SYSLOG_IDENTIFIER"),
+            _ => None,
+        }
+    }
 }
 
 /// The parts of an RFC 3164 line after its timestamp.
@@ -127,7 +177,7 @@ pub(super) fn quick(b: &[u8]) -> Option<Quick> {
         let (stamp, writer, body) = split(b)?;
         return Some(Quick {
             writer: writer_id(b[writer].trim_ascii_end()),
-            ..message::prioritised(stamp, level::syslog(priority & 7), &b[body..])
+            ..message::prioritised(stamp, level::syslog(priority & 7), unquoted(&b[body..]))
         });
     }
     let is_iso = b.get(10) == Some(&b'T') && b[0].is_ascii_digit();
@@ -159,7 +209,7 @@ pub(super) fn quick(b: &[u8]) -> Option<Quick> {
     // A logger's `thread ERROR: text` has the shape of a host and a program.
     let stated = || parts.program.clone().and_then(|program| level::word(&b[program]));
     is_syslog.then(|| {
-        let text = &b[parts.body..];
+        let text = unquoted(&b[parts.body..]);
         let mut quick = match parts.level.or_else(stated) {
             Some(level) => message::prioritised(None, level, text),
             None => message::quick(text),
@@ -204,9 +254,20 @@ pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
         fields.extend(parts.pid.and_then(|span| part(line, "pid", span)));
         i = parts.body;
     }
+    let start = line.floor_char_boundary(i);
+    let program = fields
+        .iter()
+        .find(|field| field.name == "program" && field.value != FieldValue::Null);
+    let program = program.and_then(|field| b.get(field.span.clone()?));
+    let mut body = start..b.len();
+    if let Some(summary) = repeats::summary(program, &b[start..]) {
+        let in_line = |span: Range<usize>| start + span.start..start + span.end;
+        fields.extend(part(line, REPEATED_FIELD, in_line(summary.digits)));
+        body = in_line(summary.text);
+    }
     let parsed = Parsed {
         fields,
-        body: line.floor_char_boundary(i)..b.len(),
+        body,
         unescaped: None,
     };
     Some(message::with_fields(parsed, line))

@@ -4,6 +4,7 @@ use regex::Regex;
 
 use super::fields::{Parsed, captures};
 use super::header::{self, LevelRule};
+use super::lead_in::{LeadIn, Surroundings};
 use super::level::{ERROR, UNKNOWN};
 use super::{Quick, Shape, crash, message};
 use crate::stamp::{self, Missing, Stamp};
@@ -18,6 +19,7 @@ const MAX_WORDS_AFTER_LEVEL: usize = 2;
 pub(crate) struct Layout {
     /// The usual number of words before the timestamp.
     pub words: usize,
+    pub lead_in: LeadIn,
     pub level: LevelRule,
     /// Patterns that name the fields. The first that matches is used.
     pub patterns: Vec<&'static Regex>,
@@ -73,7 +75,7 @@ fn at_word(line: &[u8], words: usize, start: usize) -> Option<StampMatch> {
     })
 }
 
-/// Returns the first timestamp in a line.
+/// Returns the first timestamp in a line, which may be a part of its message.
 pub(super) fn search(line: &[u8]) -> Option<StampMatch> {
     word_starts(line)
         .enumerate()
@@ -85,22 +87,50 @@ impl Layout {
     /// A timestamp at the start, and an unknown layout after it.
     pub(super) const LEADING: Layout = Layout {
         words: 0,
+        lead_in: LeadIn::NONE,
         level: LevelRule::Lenient,
         patterns: Vec::new(),
     };
 
+    /// Returns the layout of most of the lines whose timestamp follows other words, and the number of those lines.
+    /// `modified` is the time of the source's last change in nanoseconds.
+    pub(super) fn learn(lines: &[&[u8]], modified: i64) -> Option<(Layout, usize)> {
+        let mut dated = Vec::from_iter(lines.iter().filter_map(|line| Some((*line, search(line)?))));
+        dated.retain(|(_, found)| found.words > 0);
+        dated.sort_by_key(|(_, found)| found.words);
+        let layouts = dated.chunk_by(|a, b| a.1.words == b.1.words).map(|run| {
+            let layout = Layout {
+                words: run[0].1.words,
+                lead_in: LeadIn::learn(run, modified),
+                ..Layout::LEADING
+            };
+            let count = run.iter().filter(|(line, _)| layout.find(line).is_some()).count();
+            (layout, count)
+        });
+        layouts.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count)
+    }
+
+    /// Returns the line's own timestamp.
     #[inline]
     pub(super) fn find(&self, line: &[u8]) -> Option<StampMatch> {
         let usual = word_starts(line)
             .nth(self.words)
             .and_then(|start| at_word(line, self.words, start));
-        // Names before the timestamp may have spaces in them.
-        let is_searched = usual.is_none() && self.words > 0 && !line.first()?.is_ascii_whitespace();
-        if is_searched {
-            search(line).filter(|found| !found.stamp.is_weak)
-        } else {
-            usual
+        if self.words == 0 {
+            return usual;
         }
+        if let Some(found) = usual.filter(|found| !found.stamp.is_weak || self.lead_in.has_weak_stamps) {
+            return self
+                .lead_in
+                .accepts_usual(&Surroundings::new(line, &found))
+                .then_some(found);
+        }
+        if line.first()?.is_ascii_whitespace() {
+            return None;
+        }
+        // Names before the timestamp may have spaces in them.
+        let found = search(line).filter(|found| !found.stamp.is_weak)?;
+        (found.words == 0 || self.lead_in.accepts_shifted(&Surroundings::new(line, &found))).then_some(found)
     }
 
     /// Reads the time and the level. A weak timestamp needs a level, unless this is the source's main format.
@@ -182,13 +212,12 @@ pub(super) fn level_first(line: &[u8], rule: LevelRule) -> Option<Quick> {
     let level = Some(header::level(line, rule)).filter(|level| *level != UNKNOWN)?;
     let mut starts = word_starts(line).enumerate().take(MAX_WORDS_AFTER_LEVEL + 1);
     let found = starts.find_map(|(words, start)| at_word(line, words, start).filter(|found| !found.stamp.is_weak));
-    // After an ordinary word, it is a part of the message.
     let is_field = |found: &StampMatch| {
-        found.words < 2
-            || !line[..found.start]
-                .trim_ascii_end()
-                .last()
-                .is_some_and(u8::is_ascii_lowercase)
+        let follows_word = line[..found.start]
+            .trim_ascii_end()
+            .last()
+            .is_some_and(u8::is_ascii_lowercase);
+        found.words < 2 || !follows_word && Surroundings::new(line, found).is_header()
     };
     Some(Quick::new(found.filter(is_field).map(|found| found.stamp), level))
 }

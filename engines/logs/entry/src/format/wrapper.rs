@@ -18,7 +18,7 @@ impl Format {
             Family::Cri => container::cri_fragment(line)?.text.start,
             Family::Compose => container::skip_timestamp(line, container::compose_parts(line)?.1),
             Family::Prefixed(names) => container::skip_timestamp(line, prefix::length(line, *names, true)?),
-            Family::Syslog => syslog::body_start(line)?,
+            Family::Syslog => return syslog::body(line).map(Cow::Borrowed),
             Family::Timed(layout) if layout.words == 0 => {
                 return message::after_timestamp(&line[layout.find(line)?.end..]).map(Cow::Borrowed);
             }

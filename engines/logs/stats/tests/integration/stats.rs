@@ -137,7 +137,7 @@ fn frequent_value_is_found_after_rare_ones_were_dropped() {
 #[test]
 fn exact_and_rounded_distributions_merge() {
     let mut parts: [Distribution; 3] = Default::default();
-    (1..=40_000).for_each(|n| parts[usize::from(n > 100) + usize::from(n > 3000)].add(n.into()));
+    (1..=40_000).for_each(|n| parts[usize::from(n > 100) + usize::from(n > 3000)].add(n.into(), 1));
     assert_eq!(
         parts.each_ref().map(|it| it.percentiles([50]).unwrap()[0].is_exact),
         [true, true, false]
@@ -163,7 +163,7 @@ proptest! {
     #[test]
     fn estimates_are_within_their_stated_error(mut values in prop::collection::vec(-1e3..1e9f64, 1..200), percentage in 1..=100u8) {
         let mut distribution = Distribution::default();
-        values.iter().for_each(|value| distribution.add(*value));
+        values.iter().for_each(|value| distribution.add(*value, 1));
         values.sort_by(f64::total_cmp);
         let wanted = values[(values.len() * usize::from(percentage)).div_ceil(100) - 1];
         prop_assert_eq!(distribution.percentiles([percentage]).unwrap()[0].value, wanted);

@@ -85,7 +85,7 @@ fn summarize(entry: &ScannedEntry<'_>, time: Option<Timestamp>, is_error: bool) 
 }
 
 impl Tally {
-    /// Counts an entry that stands for `weight` entries. One without a time can only become the last error.
+    /// Counts an entry that was sampled from `weight` entries. One without a time can only become the last error.
     pub(super) fn add(&mut self, entry: &ScannedEntry<'_>, is_error: bool, time: Option<Timestamp>, weight: f64) {
         if is_error {
             self.last_error = Some(summarize(entry, time, true));
@@ -95,9 +95,10 @@ impl Tally {
                 .seconds
                 .entry(Timestamp(time.0 - time.0 % 1_000_000_000))
                 .or_default();
+            let messages = weight * entry.message_count() as f64;
             *second = second.plus(Rate {
-                lines: weight,
-                errors: if is_error { weight } else { 0.0 },
+                lines: messages,
+                errors: if is_error { messages } else { 0.0 },
                 is_estimate: weight > 1.0,
             });
         }

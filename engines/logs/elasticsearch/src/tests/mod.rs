@@ -1,7 +1,7 @@
 //! Tests against a mock of the search API. `tests/real/logs/logs_services.py` checks the queries against OpenSearch.
 
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     io::{self, BufRead, BufReader, Read, Write},
     net::{TcpListener, TcpStream},
     path::Path,
@@ -19,6 +19,8 @@ use crate::{
     mapping::{Exclusions, Mappings},
 };
 
+mod download;
+
 /// 2020-01-01T00:00:00Z.
 const START: i64 = 1_577_836_800_000;
 
@@ -26,8 +28,14 @@ const START: i64 = 1_577_836_800_000;
 struct MockState {
     /// The time of each document. Its ID is its position.
     times: Vec<i64>,
-    /// The hits that the open scroll has not returned.
-    scroll: VecDeque<Value>,
+    /// The further members of some documents, by their IDs.
+    members: HashMap<i64, Value>,
+    /// The types of the time fields, if `@timestamp` is not simply a date.
+    field_types: Option<Value>,
+    /// The page size of each scroll, and the hits that it has not returned. Its ID is its position.
+    scrolls: Vec<(usize, VecDeque<Value>)>,
+    /// The number of hits in all responses.
+    sent: usize,
     /// Members that replace those of each search response.
     overrides: Vec<(&'static str, Value)>,
     /// The status of the requests that start with a text.
@@ -36,18 +44,55 @@ struct MockState {
     requests: Vec<String>,
 }
 
+/// Evaluates the kinds of queries that the tests cause.
+fn matches(query: &Value, source: &Value) -> bool {
+    let (kind, arguments) = query.as_object().unwrap().iter().next().unwrap();
+    let results = |clause: &str| {
+        let queries = arguments[clause].as_array().into_iter().flatten();
+        Vec::from_iter(queries.map(|query| matches(query, source)))
+    };
+    match kind.as_str() {
+        "bool" => {
+            let has_alternative = arguments["should"].is_null() || results("should").contains(&true);
+            has_alternative && !results("filter").contains(&false) && !results("must_not").contains(&true)
+        }
+        "range" => arguments.as_object().unwrap().iter().all(|(field, bounds)| {
+            let (value, bound) = (source[field].as_i64(), |name| bounds.get(name).and_then(Value::as_i64));
+            value.is_some()
+                && value >= bound("gte")
+                && value < bound("lt").or(Some(i64::MAX))
+                && value <= bound("lte").or(value)
+        }),
+        "exists" => source.get(arguments["field"].as_str().unwrap()).is_some(),
+        "multi_match" => source
+            .as_object()
+            .unwrap()
+            .values()
+            .any(|value| *value == arguments["query"]),
+        "terms" => arguments["_index"].as_array().unwrap().contains(&json!("logs")),
+        "term" => false,
+        other => panic!("unexpected query {other}"),
+    }
+}
+
 impl MockState {
+    /// Starts a scroll, and returns its ID.
     fn search(&mut self, body: &Value) -> usize {
-        let start = body["query"]["bool"]["filter"][0]["range"]["@timestamp"]["gte"].as_i64();
         let mut found = Vec::from_iter(self.times.iter().copied().zip(0_i64..));
-        found.retain(|(time, _)| Some(*time) >= start && body["size"] != 0);
         found.sort_unstable();
         if body["sort"][1]["_doc"] == "desc" {
             found.reverse();
         }
-        let hit = |(time, id): (i64, i64)| json!({"_index": "logs", "_id": id.to_string(), "_source": {"@timestamp": time, "n": id}, "sort": [time, id]});
-        self.scroll = found.into_iter().map(hit).collect();
-        self.scroll.len()
+        let hit = |(time, id): (i64, i64)| {
+            let mut source = self.members.get(&id).cloned().unwrap_or_default();
+            source["@timestamp"] = time.into();
+            source["n"] = id.into();
+            matches(&body["query"], &source)
+                .then(|| json!({"_index": "logs", "_id": id.to_string(), "_source": source, "sort": [time, id]}))
+        };
+        let hits = found.into_iter().filter_map(hit).collect();
+        self.scrolls.push((body["size"].as_u64().unwrap() as usize, hits));
+        self.scrolls.len() - 1
     }
 
     fn respond(&mut self, head: String, body: &Value) -> (u16, Value) {
@@ -55,21 +100,31 @@ impl MockState {
         if let Some((_, status)) = self.failure.filter(|(start, _)| head.starts_with(start)) {
             return (status, json!({"error": {"root_cause": [{"reason": "staged"}]}}));
         }
-        let total = match head.split(['?', '\r']).next().unwrap().trim_end_matches(" HTTP/1.1") {
+        let id = match head.split(['?', '\r']).next().unwrap().trim_end_matches(" HTTP/1.1") {
             "GET /logs/_field_caps" => {
+                let fields = self
+                    .field_types
+                    .clone()
+                    .unwrap_or_else(|| json!({"@timestamp": {"date": {}}}));
+                return (200, json!({"indices": ["logs"], "fields": fields}));
+            }
+            "GET /logs/_mapping" => {
                 return (
                     200,
-                    json!({"indices": ["logs"], "fields": {"@timestamp": {"date": {}}}}),
+                    json!({"logs": {"mappings": {"properties": {"status": {"type": "long"}}}}}),
                 );
             }
             "DELETE /_search/scroll" => return (200, json!({})),
             "POST /logs/_search" => self.search(body),
-            "POST /_search/scroll" => 0,
+            "POST /_search/scroll" => body["scroll_id"].as_str().unwrap().parse().unwrap(),
             other => panic!("unexpected request {other}"),
         };
-        let hits = Vec::from_iter(self.scroll.drain(..self.scroll.len().min(1000)));
+        let (size, rest) = &mut self.scrolls[id];
+        let total = rest.len();
+        let hits = Vec::from_iter(rest.drain(..total.min(*size)));
+        self.sent += hits.len();
         let mut response = json!({
-            "_scroll_id": head.contains("scroll").then_some("id"),
+            "_scroll_id": head.contains("scroll").then(|| id.to_string()),
             "timed_out": false,
             "_shards": {"total": 3, "successful": 3, "failed": 0},
             "hits": {"total": {"value": total}, "hits": hits},
@@ -123,6 +178,8 @@ struct Fixture {
     port: u16,
     output: SharedOutput,
     omissions: Arc<Mutex<Vec<String>>>,
+    selection: Selection,
+    max_response_bytes: Option<usize>,
 }
 
 impl Fixture {
@@ -133,6 +190,8 @@ impl Fixture {
             port: listener.local_addr().unwrap().port(),
             output: SharedOutput::default(),
             omissions: Arc::default(),
+            selection: Selection::everything(),
+            max_response_bytes: None,
         };
         fixture.state().times.extend(times);
         let state = Arc::clone(&fixture.state);
@@ -150,11 +209,12 @@ impl Fixture {
 
     fn reader(&self, options: &str, mode: ReadMode) -> StoreReader {
         let location = format!("opensearch://127.0.0.1:{}/logs?{options}", self.port);
-        let client = Client::new(location.parse().unwrap()).unwrap();
+        let mut client = Client::new(location.parse().unwrap()).unwrap();
+        client.max_response_bytes = self.max_response_bytes.unwrap_or(client.max_response_bytes);
         let omissions = Arc::clone(&self.omissions);
         StoreReader::new(
             client,
-            Selection::everything(),
+            self.selection.clone(),
             mode,
             self.output.clone(),
             move |notice| {
@@ -163,6 +223,12 @@ impl Fixture {
                 }
             },
         )
+    }
+
+    fn add_filter(&mut self, text: &str) {
+        let schema = Schema::records().open();
+        let filter = Filter::checked(text, &schema, &TimeContext::utc(Timestamp(0))).unwrap();
+        self.selection.add_terms(&filter, &schema);
     }
 
     async fn read(&self, options: &str) -> Result<(), Error> {
@@ -256,7 +322,8 @@ async fn failed_page_is_reported_with_what_was_read() {
     let fixture = Fixture::new(START..START + 1500);
     fixture.state().failure = Some(("POST /_search/scroll", 404));
     fixture.read("").await.unwrap();
-    assert_eq!(fixture.take_ids(), Vec::from_iter(500..1500));
+    // The first page has 50, and the scroll's first page repeats the last of them.
+    assert_eq!(fixture.take_ids(), Vec::from_iter(451..1500));
     assert!(fixture.omissions().ends_with("the server returned 404: staged"));
 }
 
