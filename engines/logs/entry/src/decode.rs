@@ -97,6 +97,17 @@ pub fn is_utf16(encoding: &'static Encoding) -> bool {
     encoding == UTF_16LE || encoding == UTF_16BE
 }
 
+/// Returns the bytes of a line feed.
+pub fn line_feed(encoding: &'static Encoding) -> &'static [u8] {
+    if encoding == UTF_16LE {
+        b"\n\0"
+    } else if encoding == UTF_16BE {
+        b"\0\n"
+    } else {
+        b"\n"
+    }
+}
+
 /// Returns the encoding of text that starts with `head`, unless that is UTF-8.
 ///
 /// Fails if UTF-16 was chosen for other text. Nearly any bytes are valid UTF-16, so no later check would notice.

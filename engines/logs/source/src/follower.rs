@@ -32,7 +32,9 @@ pub struct FileFollower {
     position: Position,
     /// The files to read after this one.
     queue: VecDeque<Remainder>,
-    /// Whether the last byte that [`Read::read`] returned was not a line feed.
+    /// A line feed in the log's encoding.
+    line_feed: &'static [u8],
+    /// Whether the last bytes that [`Read::read`] returned were not a line feed.
     is_in_line: bool,
 }
 
@@ -45,8 +47,14 @@ impl FileFollower {
             file,
             position: Position::default(),
             queue: VecDeque::new(),
+            line_feed: b"\n",
             is_in_line: false,
         }
+    }
+
+    /// Sets the bytes with which [`Read::read`] ends an unfinished line. In UTF-16, one byte would shift all later text.
+    pub fn set_line_feed(&mut self, line_feed: &'static [u8]) {
+        self.line_feed = line_feed;
     }
 
     /// Returns the file that is being read.
@@ -141,11 +149,11 @@ impl Read for FileFollower {
         while !buffer.is_empty() {
             let count = match self.next_event(buffer)? {
                 FileEvent::Data(count) => count,
-                FileEvent::Hole | FileEvent::Restart if self.is_in_line => b"\n".as_slice().read(buffer)?,
+                FileEvent::Hole | FileEvent::Restart if self.is_in_line => { self.line_feed }.read(buffer)?,
                 FileEvent::Hole | FileEvent::Restart => continue,
                 FileEvent::End => break,
             };
-            self.is_in_line = buffer[count - 1] != b'\n';
+            self.is_in_line = !buffer[..count].ends_with(self.line_feed);
             return Ok(count);
         }
         Ok(0)

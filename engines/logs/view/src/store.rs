@@ -136,12 +136,13 @@ impl Input {
     }
 }
 
-/// Returns whether a file is an ordinary log in another encoding than UTF-8, to which its writer may append lines.
-fn is_converted_log(head: &[u8], unpacking: &UnpackOptions<'_>) -> bool {
+/// Returns the encoding of an ordinary log that is not UTF-8, and to which its writer may append lines.
+fn converted_log_encoding(head: &[u8], unpacking: &UnpackOptions<'_>) -> Option<&'static Encoding> {
     let (None, Ok(Some(encoding))) = (decode::compression(head), decode::encoding(head, unpacking.encoding)) else {
-        return false;
+        return None;
     };
-    unpacking.records.is_none() || !records::is_needed(encoding.decode(head).0.as_bytes())
+    let is_export = unpacking.records.is_some() && records::is_needed(encoding.decode(head).0.as_bytes());
+    (!is_export).then_some(encoding)
 }
 
 /// Returns whether an export consists of lines, to which its writer may append more.
@@ -183,10 +184,15 @@ impl Store {
         // Files in /proc and /sys have contents, but no length.
         let has_no_length = got > 0 && file.metadata().is_ok_and(|meta| meta.len() == 0);
         if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
-            let input = if unpacking.may_follow && !has_no_length && is_converted_log(&head[..got], &unpacking) {
+            let input = if unpacking.may_follow
+                && !has_no_length
+                && let Some(encoding) = converted_log_encoding(&head[..got], &unpacking)
+            {
                 // Looking for an export again would wait for more input.
                 unpacking.records = None;
-                Input::followed(FileFollower::new(path.to_owned(), file))
+                let mut follower = FileFollower::new(path.to_owned(), file);
+                follower.set_line_feed(decode::line_feed(encoding));
+                Input::followed(follower)
             } else {
                 Input::once(file)
             };

@@ -195,22 +195,15 @@ impl Gutter {
     }
 }
 
-/// Returns the name that a file had before it was rotated to `NAME.1` or `NAME-20260501`, and perhaps compressed.
-fn before_rotation(name: &str) -> Option<&str> {
-    let name = [".gz", ".zst", ".xz", ".bz2"]
-        .iter()
-        .find_map(|end| name.strip_suffix(end))
-        .unwrap_or(name);
-    let (stem, suffix) = name.split_at(name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-').len());
-    let is_date = suffix.starts_with('-') && suffix.len() >= "-20260501".len();
-    stem.strip_suffix('.').or(is_date.then_some(stem))
-}
-
 /// Returns a short, printable label for each source: its file's name, after the hosts or directories that set it apart from
 /// others of that name. A rotated file has the current file's label. All are empty if there is only one log.
 pub(crate) fn source_labels(names: &[&str]) -> Vec<String> {
     let all: HashSet<&str> = names.iter().copied().collect();
-    let current = |name| before_rotation(name).filter(|stem| all.contains(stem)).unwrap_or(name);
+    let current = |name| {
+        all.get(qd_service_logs::unrotated(name).as_str())
+            .copied()
+            .unwrap_or(name)
+    };
     let names = Vec::from_iter(names.iter().copied().map(current));
     if names.iter().all(|name| *name == names[0]) {
         return vec![String::new(); names.len()];

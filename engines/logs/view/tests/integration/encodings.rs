@@ -142,6 +142,23 @@ fn a_log_in_another_encoding_is_followed() {
 }
 
 #[test]
+fn utf16_is_followed_through_a_rotation() {
+    for first in ["\u{feff}one\n", "\u{feff}one\nunfinished"] {
+        let log = Log::new(utf16(first, u16::to_le_bytes));
+        let view = View::open([&log.path], log.options.clone()).unwrap();
+        assert!(view.wait_until(TIMEOUT, |snapshot| snapshot.indexed && snapshot.lines > 0));
+        std::fs::rename(&log.path, log.path.with_extension("old")).unwrap();
+        std::fs::write(&log.path, utf16("\u{feff}two\nMüller\n", u16::to_le_bytes)).unwrap();
+        let count = first.lines().count() + 2;
+        assert!(view.wait_until(TIMEOUT, |snapshot| snapshot.indexed && snapshot.lines == count as u64));
+        assert_eq!(
+            view.rows(Anchor::Start, 0, count).unwrap().rows[count - 1].text(),
+            "Müller"
+        );
+    }
+}
+
+#[test]
 fn redaction_leaves_out_text_with_interleaved_nuls_wherever_it_starts() {
     let secret = "password=hunter2xyz\nok\n";
     let little = utf16(secret, u16::to_le_bytes);

@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use encoding_rs::{Encoding, UTF_8, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 use qd_logs_entry::decode;
 
 use super::file::OpenLog;
@@ -81,7 +81,7 @@ impl OpenLog {
         let mut bytes = vec![0; range.end.saturating_sub(start) as usize];
         let count = qd_os::input::fill_at(&self.file, &mut bytes, start)?;
         let (units, _odd_byte) = bytes[..count].as_chunks::<2>();
-        let line_feed = if encoding == UTF_16LE { b"\n\0" } else { b"\0\n" };
+        let line_feed = decode::line_feed(encoding);
         let mut line_starts = (1..=units.len()).filter(|index| units[index - 1] == *line_feed);
         let first = if range.start == line_start {
             0
