@@ -127,6 +127,27 @@ fn every_reader_returns_the_local_result() {
 }
 
 #[test]
+fn every_reader_reports_text_that_does_not_decode() {
+    let (house, directory) = hosts_with_logs("");
+    shell(
+        &house,
+        "mkdir bare; echo '2022-02-02 10:00:00 INFO wide' | iconv -t UTF-16LE >bare/ERRORLOG",
+    );
+    let path = format!("{}/bare/", house.path().display());
+    for output in remote_queries(&house, &path, &["--count", "-f", "wide"]) {
+        assert_reports(&output, 3, "--encoding utf-16le");
+    }
+    for output in remote_queries(&house, &path, &["--count", "-f", "wide", "--encoding", "utf-16le"]) {
+        assert_eq!(results(&output, &["count"]), (0, vec![json!([1])]), "{output:?}");
+    }
+    for (word, status) in [("caf", 0), ("café", 3)] {
+        for output in remote_queries(&house, &format!("{directory}/*latin.log"), &["--count", "-f", word]) {
+            assert_reports(&output, status, "not valid UTF-8");
+        }
+    }
+}
+
+#[test]
 fn json_has_no_list_of_an_entrys_secrets() {
     let house = fleet(&HOSTS);
     let table = "time|user|password|message\n2026-01-31T12:00:00Z|ann|plum4711|refused\n";

@@ -37,6 +37,15 @@ fn every_command_reports_unreadable_text() {
 }
 
 #[test]
+fn a_pane_reports_unreadable_text() {
+    let house = House::new();
+    write(&house, "a.log", &utf16(LINE));
+    let term = house.term(&["logs", "a.log"], 200, 20);
+    term.wait_text("(incomplete)");
+    term.wait_text("interleaved NULs");
+}
+
+#[test]
 fn a_stray_byte_fails_only_a_search_that_it_may_have_defeated() {
     let house = House::new();
     write(&house, "a.log", &[LINE.as_bytes(), b"M\xfcller\n"].concat());
