@@ -20,7 +20,7 @@ pub fn is_utf16(head: &[u8], label: Option<&str>) -> bool {
 
 /// Returns the first bytes of a file's unpacked text, to compare with [`TailPosition::head`].
 pub fn read_head(path: &Path) -> Vec<u8> {
-    rotation::read_head(path)
+    rotation::read_head(path, None)
 }
 
 /// The position of a [`Tail`] in a file.

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use qd_logs_entry::internal::decode;
+use encoding_rs::Encoding;
+use qd_logs_entry::internal::{decode, source_settings};
 use qd_logs_source::{Age, FileId, HEAD_BYTES, is_compressed, is_rotation_of, possible_rotations, rotations_after};
 use qd_root::files;
 
@@ -32,9 +33,9 @@ fn fingerprint(head: &[u8]) -> u64 {
 }
 
 /// Returns the first bytes of a file's text, or as many as a file that is still being compressed has.
-pub(crate) fn read_head(path: &Path) -> Vec<u8> {
+pub(crate) fn read_head(path: &Path, encoding: Option<&'static Encoding>) -> Vec<u8> {
     let mut head = Vec::new();
-    if let Ok(text) = files::open(path).and_then(|file| decode::open(Box::new(file), None)) {
+    if let Ok(text) = files::open(path).and_then(|file| decode::open(Box::new(file), encoding)) {
         let _incomplete = text.take(HEAD_BYTES as u64).read_to_end(&mut head);
     }
     head
@@ -60,6 +61,12 @@ fn has_end_of(source: &Source, path: &Path) -> bool {
 }
 
 impl Shared {
+    /// Returns the first bytes that a source for this file would have.
+    pub(crate) fn read_head(&self, path: &Path) -> Vec<u8> {
+        let settings = source_settings(&self.options.formats, &self.options.rules, &self.options.zone, path);
+        read_head(path, settings.ok().and_then(|settings| settings.encoding))
+    }
+
     /// Returns whether a source has the lines of the file at `path`, or had them until it was closed.
     pub(crate) fn has_lines_of(&self, path: &Path) -> bool {
         let (sources, name) = (self.sources(), path.to_string_lossy());
@@ -85,7 +92,7 @@ impl Shared {
         if related.is_empty() && !is_rotated {
             return false;
         }
-        let head = read_head(path);
+        let head = self.read_head(path);
         let is_copy =
             |source: &&Arc<Source>| is_same_head(&source.head(), &head) && (is_archive || has_end_of(source, path));
         // A copy without text is still being written.
@@ -115,7 +122,7 @@ impl Shared {
 
     /// Returns the number of bytes of an archive that were read from such a file, and so are not new to a tail.
     pub(crate) fn take_released(&self, archive: &Path) -> u64 {
-        let (head, mut released) = (fingerprint(&read_head(archive)), self.released.lock());
+        let (head, mut released) = (fingerprint(&self.read_head(archive)), self.released.lock());
         let position = released.iter().position(|(known, _)| *known == head);
         position.map_or(0, |position| released.remove(position).1)
     }
@@ -129,7 +136,7 @@ impl Shared {
         let (identity, head) = (old.identity(), old.head());
         let is_old = |path: &Path| {
             FileId::from_path(path) == Some(identity)
-                || is_compressed(&path.to_string_lossy()) && is_same_head(&read_head(path), &head)
+                || is_compressed(&path.to_string_lossy()) && is_same_head(&self.read_head(path), &head)
         };
         let mut paths = rotations_after(log, is_old);
         paths.retain(|path| files::metadata(path).is_ok_and(|meta| meta.is_file && meta.modified >= Some(since)));
@@ -155,7 +162,7 @@ impl Shared {
         // A file is incomplete while the one from which it is compressed exists.
         copies.sort_by_key(|path| is_compressed(&path.to_string_lossy()));
         for path in copies {
-            if read_head(&path).starts_with(head)
+            if self.read_head(&path).starts_with(head)
                 && !head.is_empty()
                 && (is_compressed(&path.to_string_lossy()) && !self.has_other_with_head(source, head)
                     || !self.has_lines_of(&path))

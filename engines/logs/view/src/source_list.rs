@@ -152,7 +152,7 @@ impl Shared {
         (source.copied, source.rank) = (Some(copied), rank);
         // The next copy with this name is found through its original.
         *source.is_replaced.get_mut() = true;
-        source.set_head(crate::rotation::read_head(path));
+        source.set_head(self.read_head(path));
         source.grow();
         self.insert(source)
     }
@@ -216,7 +216,7 @@ impl Shared {
         // The file that next gets a rotated name is found through the log's own name.
         *source.is_replaced.get_mut() = old.path().is_some_and(|log| log != path);
         if !source.is_in_place() && source.identity() != FileId::default() {
-            source.set_head(crate::rotation::read_head(path));
+            source.set_head(self.read_head(path));
         }
         source.grow();
         self.insert(source)

@@ -35,6 +35,8 @@ struct ReadState {
     /// The program whose messages the file has.
     author: Option<&'static qd_catalog::Program>,
     follower: Follower,
+    /// Whether the last read found text that is not in the log's encoding.
+    is_undecodable: bool,
     sampled_at: Timestamp,
     trimmed_at: Timestamp,
     compared_at: Timestamp,
@@ -52,6 +54,10 @@ pub(super) fn program(entry: &ScannedEntry<'_>) -> String {
 }
 
 impl FollowedFile {
+    pub(super) fn is_undecodable(&self) -> bool {
+        self.state.is_undecodable
+    }
+
     pub(super) fn is_sampled(&self) -> bool {
         self.state.sampled_at > self.read_at.before(ERROR_WINDOW).max(Timestamp(0))
     }
@@ -153,7 +159,9 @@ impl ReadState {
     /// Counts the new entries, and returns the bytes that were read.
     fn read_end(&mut self, file: &OpenLog, now: Timestamp) -> u64 {
         self.follower.take_unfinished_lines();
-        let Ok(addition) = self.follower.read(file, MAX_READ) else {
+        let read = self.follower.read(file, MAX_READ);
+        self.is_undecodable = (read.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData);
+        let Ok(addition) = read else {
             return 0;
         };
         if addition.weight > 1.0 {
@@ -250,6 +258,15 @@ mod tests {
                 .flat_map(|log| log.patterns.clone())
                 .collect()
         }
+    }
+
+    #[test]
+    fn utf16_without_a_mark_is_undecodable() {
+        let mut log = Fixture::new();
+        log.append("ready\n");
+        assert!(!log.1.is_undecodable());
+        log.append("E\0R\0R\0O\0R\0 \0n\0o\0\n\0");
+        assert!(log.1.is_undecodable());
     }
 
     #[test]

@@ -84,6 +84,10 @@ impl Collector for LogCollector {
             FollowedFile::is_trimmed,
             "Some logs have too many different errors to count them all",
         );
+        report(
+            FollowedFile::is_undecodable,
+            "Some logs are not read until you set their `encoding`",
+        );
         self.tick += 1;
         logs
     }
