@@ -1,6 +1,6 @@
 //! Opens the rotated files of a log when a query's range, its tail or a user reaches them.
 //!
-//! A closed file is judged by its modification time alone, since the end of an archive is known only after unpacking it.
+//! A closed file is judged by its modification time alone, since an archive's end is known only after unpacking.
 
 use std::collections::HashSet;
 use std::io;
@@ -138,13 +138,13 @@ pub(crate) struct RotatedFiles {
     opened: Vec<(u32, Arc<Log>)>,
     /// Whether a file has been opened since the last search for copies.
     has_unchecked: bool,
-    /// The time of the first listing. No filter is older, so `since:15m` never starts earlier than it does for this time.
+    /// The time of the first listing. No filter is older, so `since:15m` starts no earlier than it did then.
     listed_at: Option<TimeContext>,
     /// Whether a pane's view is to open them in the background.
     is_requested: bool,
 }
 
-/// Returns whether all lines of `copy` are at the start of `original`, as after logrotate's `copy` or during compression.
+/// Returns whether all lines of `copy` are at the start of `original`, as during `copytruncate` or compression.
 fn is_copy_of(copy: &Source, original: &Source) -> bool {
     let (Kind::File(copy_store), Kind::File(original_store)) = (&copy.kind, &original.kind) else {
         return false;
@@ -311,8 +311,8 @@ impl View {
     /// Adds the rotated files of the log at `path`, which get its settings. Call it after all other sources have been
     /// added, so that no file is added twice. A file that cannot be read is listed in [`crate::Snapshot::skipped`].
     ///
-    /// The files stay closed until [`View::open_rotations`]. A view from [`View::tail_only`] opens the newest at once if
-    /// that is cheap or the log is empty, and the others after [`View::index_all`].
+    /// The files stay closed until [`View::open_rotations`]. A view from [`View::tail_only`] opens the newest at once
+    /// if that is cheap or the log is empty, and the others after [`View::index_all`].
     pub fn add_rotations(&self, path: &Path, list: RotationLister, now: &TimeContext) {
         let shared = self.shared();
         let log = Arc::new(Log {
@@ -367,7 +367,7 @@ impl View {
         found
     }
 
-    /// Opens the rotated files that a command needs, and waits until they are unpacked. Call it after adding the filters.
+    /// Opens the rotated files that a command needs, and waits until they are unpacked. Add the filters first.
     pub fn open_rotations(&self, extent: RotationExtent) -> Result<()> {
         let shared = self.shared();
         let (start, tail) = match extent {

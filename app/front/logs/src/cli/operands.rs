@@ -38,20 +38,13 @@ fn intended_command(cli: &Cli, word: &str) -> Option<String> {
     (distance <= name.len() / 3).then(|| name.to_owned())
 }
 
+fn is_cluster_object(word: &str) -> bool {
+    word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/')
+}
+
 fn failure(error: &LookupError) -> Failure {
     let message = escape_line(&error.to_string());
     match error {
-        LookupError::NotFound(word, ..) if word.contains([':', '=', ' ']) => {
-            Failure::usage(format!("`{}` not found: a filter needs --filter", escape_line(word)))
-        }
-        LookupError::NotFound(word, ..)
-            if word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/') =>
-        {
-            let word = escape_line(word);
-            Failure::usage(format!(
-                "`{word}` not found on this machine: for a cluster, run `qd kube logs {word}`"
-            ))
-        }
         LookupError::Ambiguous(..) => Failure::usage(message),
         _ => Failure::failed(message),
     }
@@ -65,13 +58,17 @@ pub(super) fn resolve(cli: &Cli, words: &[String]) -> Result<Operands, Failure> 
 /// Looks up the operands of `qd logs` itself and the values of `--unit`. A word may be a mistyped subcommand here.
 pub(super) fn resolve_for_show(cli: &Cli, words: &[String], units: &[String]) -> Result<Operands, Failure> {
     Operands::resolve(cli.fronts, Path::new(""), words, units).map_err(|error| match &error {
-        LookupError::NotFound(word, ..) if !words.contains(word) => Failure::failed(escape_line(&error.to_string())),
+        LookupError::NotFound(word, ..) if !words.contains(word) => failure(&error),
         LookupError::NotFound(word, ..) if let Some(command) = intended_command(cli, word) => Failure::usage(format!(
             "no log or service is named `{}`: did you mean `qd logs {command}`?",
             escape_line(word)
         )),
         LookupError::NotFound(word, ..) if word.contains([':', '=', ' ']) => Failure::usage(format!(
             "`{}` not found: -f follows a log here, and a filter needs --filter",
+            escape_line(word)
+        )),
+        LookupError::NotFound(word, ..) if is_cluster_object(word) => Failure::usage(format!(
+            "`{0}` not found on this machine: for a cluster, run `qd kube logs {0}`",
             escape_line(word)
         )),
         _ => failure(&error),

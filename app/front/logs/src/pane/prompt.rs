@@ -92,7 +92,7 @@ impl Input {
             ),
             Self::Open => (
                 "open: ",
-                "a file, a directory, container://name, kube://namespace/pod, journal://unit or ssh://host/path \u{b7} Tab completes",
+                "a service, a file, a directory, container://name, kube://namespace/pod, journal://unit or ssh://host/path \u{b7} Tab completes",
             ),
             Self::SaveView => (
                 "save this view as: ",
