@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     fleet::fleet,
     harness::{House, qd},
+    logs_services::Program,
 };
 
 const ZONE: &str = "America/New_York";
@@ -124,6 +125,29 @@ fn every_reader_returns_the_local_result() {
     );
     assert_reports(&on_host(&["-f", "host:web1 duration:>1"]), 2, "add a unit");
     assert_reports(&on_host(&["--by", "stauts"]), 0, "unknown field");
+}
+
+#[test]
+fn each_host_looks_up_a_service_with_its_rotated_files() {
+    let (house, _) = hosts_with_logs("");
+    // The collector sees the whole machine, so no other test's program may have this name.
+    let name = format!("cart{}x", std::process::id());
+    house.file("cart/out.log.1", "2024-01-01 10:00:00 ERROR night\n");
+    let _cart = Program::start(&house, &name, "cart/out.log", "2024-01-02 10:00:00 ERROR morning\n");
+    let read = |host, name| query(&house, &["fleet", "logs", host, "--service", name], &["--by", "body"]);
+    let output = read("web1", &name);
+    let (status, mut bodies) = results(&output, &["body"]);
+    bodies.sort_by_key(Value::to_string);
+    let expected = vec![json!(["ERROR morning"]), json!(["ERROR night"])];
+    assert_eq!((status, bodies), (0, expected), "{output:?}");
+    for (host, name, text) in [
+        ("web1", "absent-one", "no service with a log"),
+        ("plain", &name, "without the collector"),
+    ] {
+        let output = read(host, name);
+        assert_reports(&output, 3, text);
+        assert_eq!(results(&output, &["body"]).1, [Value::Null; 0]);
+    }
 }
 
 #[test]

@@ -15,10 +15,10 @@ use crate::{
 };
 
 /// A program that has a log as its output until it is dropped.
-struct Program(Child);
+pub(crate) struct Program(Child);
 
 impl Program {
-    fn start(house: &House, name: &str, log: &str, text: &str) -> Self {
+    pub(crate) fn start(house: &House, name: &str, log: &str, text: &str) -> Self {
         let path = house.path().join(format!("{name}.d/{name}"));
         std::fs::create_dir(path.parent().unwrap()).unwrap();
         std::os::unix::fs::symlink("/bin/sh", &path).unwrap();

@@ -118,6 +118,12 @@ impl Reader {
     pub(crate) async fn new(channel: &mut Channel, query: &LogQuery, summary: &mut LogSummary) -> Result<Self> {
         let (journals, mut paths): (Vec<_>, Vec<_>) =
             query.paths.iter().cloned().partition(|path| path.starts_with(JOURNAL));
+        for service in paths.extract_if(.., |path| path.starts_with(logs::SERVICE)) {
+            let name = &service[logs::SERVICE.len()..];
+            summary.omissions.push(format!(
+                "cannot find the logs of {name} without the collector: add --install, or name their paths"
+            ));
+        }
         let mut units = Vec::from_iter(journals.into_iter().map(|path| path[JOURNAL.len()..].to_owned()));
         let since = Filters::new(query)
             .map_err(|error| HostError::Request(error.to_string()))?

@@ -171,6 +171,9 @@ pub(super) struct LogsArgs {
     /// logs that processes have open)
     #[arg(long, value_name = "PATH")]
     pub(super) path: Vec<String>,
+    /// Service whose logs to read, with their rotated files; each host looks it up; repeatable
+    #[arg(long, value_name = "NAME")]
+    pub(super) service: Vec<String>,
     /// Keep only entries that match this filter; repeatable
     #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
     pub(super) filter: Vec<String>,

@@ -150,6 +150,11 @@ fn grep_filter(regex: &str) -> String {
 fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
     let mut query = LogQuery::default();
     query.paths = args.hosts.take_paths(args.path.clone())?;
+    let services = args
+        .service
+        .iter()
+        .map(|name| format!("{}{name}", qd_fleet_collector::logs::SERVICE));
+    query.paths.extend(services);
     query.filters = args.filter.iter().cloned().chain(args.time.to_filter()?).collect();
     query.filters.extend(args.grep.as_deref().map(grep_filter));
     query.settings = args.reading.settings();

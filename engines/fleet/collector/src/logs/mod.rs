@@ -4,6 +4,7 @@ mod entries;
 mod filters;
 mod follow;
 mod resume;
+mod services;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use qd_logs_view::MAX_GROUPS;
 use qd_logs_view::{Aggregate, EntryJoiner, EntryRows, Options, Row, SourceRule, View};
 use qd_redact::Redactor;
 pub use resume::gap_note;
+pub use services::SERVICE;
 use sources::Sources;
 pub use sources::{
     DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, ROTATED_SUFFIX, SUDO_NOTE,
@@ -90,6 +92,7 @@ fn open(view: &View, sources: &Sources, journal_start: Timestamp, omissions: &mu
 /// Runs a query on this machine. One that follows returns only on an error.
 pub(crate) fn run(query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
     let (filters, mut summary) = (Filters::new(query)?, LogSummary::default());
+    let query = &services::resolve(query, filters.since.is_some(), &mut summary);
     let on_host = |time: Timestamp| Timestamp(time.0.saturating_add(query.clock_offset));
     let mut sources = Sources::find(query, filters.since.map(on_host), &mut summary);
     if filters.since.is_none() && !sources.units.is_empty() {

@@ -13,6 +13,7 @@ use qd_core::Timestamp;
 pub use qd_logs_source::is_compressed;
 use qd_logs_view::remote;
 
+use super::SERVICE;
 use crate::protocol::{LogQuery, LogSummary};
 
 /// The start of a journal's location.
@@ -170,6 +171,12 @@ impl Sources {
         for text in &query.paths {
             if let Some(unit) = text.strip_prefix(JOURNAL) {
                 sources.units.push(unit.to_owned());
+                continue;
+            }
+            if let Some(name) = text.strip_prefix(SERVICE) {
+                summary.omissions.push(format!(
+                    "cannot read the logs of {name}: no service with a log has this name"
+                ));
                 continue;
             }
             let home = text.strip_prefix("~/").zip(std::env::home_dir());
