@@ -10,6 +10,7 @@ use super::fields::{Field, FieldValue, Parsed, typed_with_units};
 use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, Level, UNKNOWN, WARN};
 use super::{Lookup, Quick, Shape, embedded, http, json, message};
+use crate::records::FENCE;
 use crate::stamp::{self, Stamp, Zone};
 
 #[derive(Debug, Clone)]
@@ -128,9 +129,10 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// Whether a line is a header or an empty row.
+    /// Whether a line is a header, an empty row or the end of a block of Markdown.
     pub(super) fn is_filler(&self, line: &[u8]) -> bool {
         line.iter().all(|c| *c == self.delimiter || *c == b' ')
+            || line == FENCE
             || self.header_lines.iter().any(|it| it == line)
             || self.has_directives && line.starts_with(b"#")
     }

@@ -204,6 +204,11 @@ impl DocumentWriter {
         }
     }
 
+    /// Returns whether no document has been written yet.
+    pub(super) fn is_unused(&self) -> bool {
+        self.documents == 0
+    }
+
     /// Returns whether the whole input so far became one entry, although it may be a list in an unknown layout.
     pub(super) fn is_doubtful(&self) -> bool {
         self.documents == 1 && self.is_first_doubtful

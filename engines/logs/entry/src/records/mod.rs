@@ -41,8 +41,8 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The size of a read of input that is not converted.
 const COPY_BYTES: usize = 256 << 10;
 
-/// The line around a block of Markdown, which JSON copied from a ticket has.
-const FENCE: &[u8] = b"```";
+/// The line around a block of Markdown, which an export copied from a ticket has.
+pub(crate) const FENCE: &[u8] = b"```";
 
 /// The kind of an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,9 +79,13 @@ fn without_mark(head: &[u8]) -> &[u8] {
     head.strip_prefix(BYTE_ORDER_MARK).unwrap_or(head)
 }
 
+fn is_comment(line: &[u8]) -> bool {
+    [FENCE, b"//", b"#"].iter().any(|start| line.starts_with(start))
+}
+
 /// Removes the comments and the fence that may precede a document.
 fn without_comments(mut head: &[u8]) -> &[u8] {
-    while [FENCE, b"//", b"#"].iter().any(|start| head.starts_with(start))
+    while is_comment(head)
         && let Some(end) = memchr::memchr(b'\n', head)
     {
         head = head[end..].trim_ascii_start();
@@ -401,7 +405,7 @@ fn convert_json<'a>(
         let has_ended = matches!(event, Event::End);
         match event {
             Event::Document(document) => writer.write(document, parser.is_in_array, &mut parser.cursor),
-            Event::Text(text) if text.starts_with(FENCE) => {}
+            Event::Text(text) if text.starts_with(FENCE) || writer.is_unused() && is_comment(&text) => {}
             Event::Text(text) => parser.cursor.pending.extend(text.into_iter().chain(*b"\n")),
             Event::Damage(partial, position, error) => {
                 if let Some(partial) = partial {

@@ -184,7 +184,7 @@ fn layout_and_size_of_reads_do_not_matter() {
 #[test]
 fn array_is_found_after_a_comment_and_a_fence() {
     let (lines, _) = convert(&b"// saved\n```json\n[{\"a\":1}]\n```\n"[..]);
-    assert_eq!(lines, "// saved\n{\"a\":1}\n");
+    assert_eq!(lines, "{\"a\":1}\n");
 }
 
 #[test]

@@ -154,3 +154,9 @@ fn quoted_column_without_a_name_is_the_message() {
     let log = Log::new("Level,Date and Time,Source\nError,2027-01-02 10:00:00,Disk,\"bad block\nsector 7\"\n");
     assert_eq!(log.sql("select level, body from log"), ["error|bad block\nsector 7"]);
 }
+
+#[test]
+fn markdown_fence_is_no_entry() {
+    let log = Log::new("```csv\ntime,level,msg\n2027-01-02T10:00:00Z,warn,slow\n```\n");
+    assert_eq!((log.levels(), log.problems()), (vec!["warn"], String::new()));
+}
