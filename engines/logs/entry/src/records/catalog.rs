@@ -28,6 +28,8 @@ pub(crate) struct Names {
     pub message: Vec<String>,
     /// The lists that are a response's result even if they are empty.
     pub(super) lists: Vec<String>,
+    /// The members by which a response states that it succeeded.
+    pub(super) outcome: Vec<String>,
     /// The lists that summarise a result. They are left out unless they have entries.
     pub(super) summaries: Vec<String>,
     /// The objects whose members are labels of the records beside them.

@@ -15,7 +15,7 @@ const MAX_LABEL_BYTES: usize = 64 << 10;
 /// The maximum number of an object's members that become labels.
 const MAX_LABELS: usize = 256;
 
-/// The parts of the input that are missing from the output.
+/// The differences between the records in the input and the entries in the output.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Omissions {
     /// The member by which a response has first reported that it is incomplete.
@@ -26,6 +26,8 @@ pub(super) struct Omissions {
     pub unread: usize,
     /// The number of records that were shortened to fit into memory.
     pub oversized: usize,
+    /// The number of objects that are no log records, but were written as entries, in an input with envelopes.
+    pub strays: usize,
 }
 
 /// A writer of the records in a sequence of documents.
@@ -36,6 +38,9 @@ pub(super) struct DocumentWriter {
     /// The last column names that a document had, or the first row of an outermost array.
     header: Vec<String>,
     documents: usize,
+    has_envelopes: bool,
+    /// The number of objects without a time, a level or a message that were written as entries.
+    plain_objects: usize,
     /// Whether the first document became one record, although it is no entry and has a list.
     is_first_doubtful: bool,
     pub omissions: Omissions,
@@ -199,6 +204,8 @@ impl DocumentWriter {
             is_json_lines,
             header: Vec::new(),
             documents: 0,
+            has_envelopes: false,
+            plain_objects: 0,
             is_first_doubtful: false,
             omissions: Omissions::default(),
         }
@@ -234,10 +241,13 @@ impl DocumentWriter {
             Json::Object(object) if self.write_envelope(object, position, out) => {}
             Json::Object(object) if self.documents == 1 && !is_element => {
                 self.is_first_doubtful =
-                    !survey::is_entry(object, Position::Line) && survey::has_nested_list(&document);
+                    !survey::is_entry(object, Position::Element) && survey::has_nested_list(&document);
                 self.write_single(document, out);
             }
             _ => self.write_single(document, out),
+        }
+        if self.has_envelopes {
+            self.omissions.strays = self.plain_objects;
         }
     }
 
@@ -268,11 +278,16 @@ impl DocumentWriter {
         if let Some(header) = table::header(object) {
             self.header = header;
         }
+        self.has_envelopes = true;
         true
     }
 
     fn write_single(&mut self, mut record: Json, out: &mut Cursor<'_>) {
         restore(&mut record, &mut self.omissions);
+        let is_plain = |object: &Object| !object.0.is_empty() && roles::usual_time(object).is_none();
+        if record.as_object().is_some_and(is_plain) && survey::record_content(&record) == Content::Objects {
+            self.plain_objects += 1;
+        }
         match record {
             Json::Object(record) if self.is_json_lines && CATALOG.layout_of(&record).is_some() => {
                 self.converter.write_extended(record, &mut out.pending);

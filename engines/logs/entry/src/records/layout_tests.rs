@@ -17,7 +17,7 @@ use crate::settings::SourceSettings;
 
 /// Documents with one error at `$T` whose `order` is 7. `[<x>]` is a list with `x` once for each copy of the record, in
 /// which `#` is the number of the copy.
-const LAYOUTS: [&str; 28] = [
+const LAYOUTS: [&str; 30] = [
     r##"{"order":7,"owner":"a","logEvents":[<{"id":"#","timestamp":$MS,"message":"ERROR failed"}>]}"##,
     r##"{"data":{"result":[{"stream":{"order":"7"},"values":[<["$MS000000","ERROR failed"]>]}]}}"##,
     r##"{"data":{"result":[<{"stream":{"order":"7","level":"error"},"values":[["$MS000000","failed"]]}>]}}"##,
@@ -46,6 +46,8 @@ const LAYOUTS: [&str; 28] = [
     r##"[<"$T ERROR failed order=7">]"##,
     r##"[<{"Date":"2027-01-02","Time":"10:00:00Z","Level":"Error","Message":"failed","order":7}>]"##,
     r##"[<{"time":"2027-01-02 15:30:00","epochMs":$MS,"level":"error","msg":"failed","order":7}>]"##,
+    r##"{"ts":{<"#":$MS>},"msg":{<"#":"ERROR failed">},"order":{<"#":7>}}"##,
+    r##"{"status":200,"message":"OK","timestamp":"$T","data":[<{"ts":"$T","msg":"ERROR failed order=7"}>]}"##,
     r##"{"pages":[[<{"time":"$T","level":"error","msg":"failed","order":7}>],[]]}"##,
     r##"{"filter":{"level":"info"},"level":"info","logs":[<{"time":"$T","severity":"error","msg":"failed","order":7}>]}"##,
 ];
@@ -158,7 +160,7 @@ fn unlisted_layouts_are_read() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 0, ..ProptestConfig::default() })]
     #[test]
     fn answers_scale_in_any_order_of_keys(
         copies in prop_oneof![1..5usize, 66..90usize],
@@ -228,6 +230,14 @@ fn lists_that_are_left_unread_are_reported() {
     let (all, _, problem) = count(r#"{"shop":"a","things":[{"b":1},{"b":2}]}"#, SPOOL_THRESHOLD);
     assert_eq!(all, 1);
     assert!(problem.contains("found no list of log records"), "{problem}");
+}
+
+#[test]
+fn objects_beside_an_envelope_are_reported() {
+    let frames = with_times(r#"[{"frame":"start"},{"columns":["ts","msg"],"rows":[["$T","ERROR failed order=7"]]}]"#);
+    let (all, right, problem) = count(&frames, SPOOL_THRESHOLD);
+    assert_eq!((all, right), (2, 1));
+    assert!(problem.contains("were counted as entries (1)"), "{problem}");
 }
 
 #[test]

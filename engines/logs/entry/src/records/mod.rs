@@ -132,7 +132,7 @@ fn classify(document: &Json) -> FirstLine {
     match survey::envelope_content(&scope, Position::Line) {
         Some(content) if content == Content::Entries || survey::is_bare_response(&scope) => FirstLine::Export,
         Some(_) => FirstLine::Ambiguous,
-        None if survey::is_entry(object, Position::Line) => FirstLine::Entry,
+        None if survey::is_entry(object, Position::Element) => FirstLine::Entry,
         None => FirstLine::Other,
     }
 }
@@ -373,17 +373,25 @@ impl Problems {
             unread_list,
             unread,
             oversized,
+            strays,
         } = &self.omissions;
         let descriptions = [
             self.spool_failure.clone(),
             self.describe_errors(),
             partial.map(|member| format!("the store's response is incomplete: it has `{member}` set")),
             unread_list.as_ref().map(|name| {
-                format!("list items that do not look like log records were not read ({unread}, the first in `{name:.64}`): select them with jq to read them")
+                format!(
+                    "items unlike log records were not read ({unread}, the first in `{name:.64}`): select them with jq"
+                )
             }),
             (*oversized > 0).then(|| {
-                format!("records that need more than {} MiB were shortened ({oversized})", MAX_RECORD_BYTES >> 20)
+                format!(
+                    "records that need more than {} MiB were shortened ({oversized})",
+                    MAX_RECORD_BYTES >> 20
+                )
             }),
+            (*strays > 0)
+                .then(|| format!("objects without a time beside the lists were counted as entries ({strays})")),
             self.is_doubtful.then(|| {
                 "found no list of log records, so the document is one entry: select its records with jq".to_owned()
             }),

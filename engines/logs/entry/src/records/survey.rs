@@ -172,7 +172,12 @@ pub(super) fn is_entry(object: &Object, position: Position) -> bool {
     let (has_level, has_message) = (roles::usual_level(object).is_some(), roles::has_own_message(object));
     let has_time = || roles::has_own_time(object);
     // A response may have the time at which it was made, and a message such as `OK`.
-    let is_dated_message = || has_message && position != Position::Document && has_time();
+    let may_be_response = || match position {
+        Position::Document => true,
+        Position::Line => object.0.iter().any(|(name, _)| is_listed(name, &CATALOG.names.outcome)),
+        Position::Element => false,
+    };
+    let is_dated_message = || has_message && !may_be_response() && has_time();
     CATALOG.layout_of(object).is_some() || has_level && (has_message || has_time()) || is_dated_message()
 }
 

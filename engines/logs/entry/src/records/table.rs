@@ -1,6 +1,7 @@
 //! Turns the lists of a document into records: rows with a separate header, columns, and objects keyed by ID.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use super::catalog::{CATALOG, has_word, is_listed};
 use super::spool::{items, length, members};
@@ -293,12 +294,37 @@ impl<'a> List<'a> {
             let columns = columns.map(|(name, value)| (name.clone(), Cow::Borrowed(value)));
             return Some(List::new(from_columns(columns.collect()), false));
         }
+        if let Some(rows) = from_indexed_columns(object) {
+            return Some(List::new(rows, false));
+        }
         let element = |member: Cow<'_, (String, Json)>| {
             let element = keyed_record(&member).map_or_else(|| member.1.clone(), Json::Object);
             element.is_nested().then_some(Cow::Owned(element))
         };
         is_keyed_by_id(object).then(|| List::new(Box::new(members(object).filter_map(element)), false))
     }
+}
+
+/// Returns the rows of columns that are objects keyed by the row's number, as pandas writes them.
+fn from_indexed_columns(object: &Object) -> Option<Elements<'_>> {
+    let columns = || object.0.iter().map(|(name, column)| Some((name, column.as_object()?)));
+    let has_times =
+        |column: &Object| !column.0.is_empty() && column.0.iter().take(SAMPLE_ITEMS).all(|(_, cell)| is_time(cell));
+    let is_indexed = |column: &Object| column.0.iter().all(|(index, _)| index.parse::<u64>().is_ok());
+    let are_all_indexed = columns().all(|column| column.is_some_and(|(_, column)| is_indexed(column)));
+    if !are_all_indexed || !columns().flatten().any(|(_, column)| has_times(column)) {
+        return None;
+    }
+    let mut rows = BTreeMap::<u64, Object>::new();
+    for (name, column) in columns().flatten() {
+        for (index, cell) in &column.0 {
+            rows.entry(index.parse().ok()?)
+                .or_default()
+                .0
+                .push((name.clone(), cell.clone()));
+        }
+    }
+    Some(Box::new(rows.into_values().map(|row| Cow::Owned(Json::Object(row)))))
 }
 
 /// Returns whether an object's arrays are columns: they have one length, and one of them has times.
