@@ -127,8 +127,9 @@ def check_download(url):
     check("the server's matches come before the limit", (status, found) == (3, ["rare0", "rare1"]), (found, errors))
     result = run("request", "4bf92f35c1", f"{location}?limit=100", "--json")
     check("so do those of a request", len(result.stdout.splitlines()) == 2, result)
-    status, found, errors = query(f"{location}?limit=100", "-f", "trace_id:4bf92f35c1", "--redact")
-    check("--redact sends no terms", "newest 100 of 2002 documents were read" in errors and not found, (found, errors))
+    redacted = [QD, "--redact", "logs", "query", f"{location}?limit=100", "-f", "trace_id:4bf92f35c1"]
+    result = subprocess.run(redacted, capture_output=True, text=True, check=False)
+    check("--redact sends no terms", "newest 100 of 2002 documents were read" in result.stderr and not result.stdout, result)
     before = count_fetches()
     status, found, errors = query(f"{location}?limit=1500", "--tail", "1")
     check("--tail stops after one page", (status, found) == (0, ["plain1999"]) and count_fetches() - before <= 2, (found, errors))

@@ -115,6 +115,8 @@ pub(crate) struct History {
     parts: Vec<Part>,
     /// The number of selected documents.
     pub(crate) total: u64,
+    /// The number of excluded documents that are returned too.
+    pub(crate) examples: usize,
     /// The reason of the first partial response.
     pub(crate) partial_reason: Option<String>,
 }
@@ -158,6 +160,7 @@ impl History {
         let mut history = History {
             parts,
             total,
+            examples: 0,
             partial_reason: None,
         };
         for index in 0..history.parts.len() {
@@ -166,8 +169,9 @@ impl History {
         Ok(history)
     }
 
-    /// Adds a few of the documents that `search` excludes, and one with each of `fields`. They match no filter. But
-    /// without them, a field that only excluded documents have would seem to be mistyped, and a mistyped one to be absent.
+    /// Adds a few of the documents that `search` excludes, and one with each of `fields`. They match no filter.
+    ///
+    /// Without them, a field that only excluded documents have would seem mistyped.
     pub(crate) async fn add_examples(&mut self, client: &mut Client, search: &Search, fields: &[String]) {
         let Some(is_excluded) = any_of(&search.excluded) else {
             return;
@@ -185,6 +189,7 @@ impl History {
         }
         hits.sort_by_cached_key(Hit::key);
         hits.dedup_by_key(|hit| hit.key());
+        self.examples = hits.len();
         let mut part = Part::new(None, "", u64::MAX);
         part.hits.extend(hits.into_iter().rev());
         self.parts.push(part);

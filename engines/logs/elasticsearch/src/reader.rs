@@ -241,7 +241,7 @@ impl StoreReader {
         }
     }
 
-    fn describe_search(&self, total: u64) {
+    fn describe_search(&self, history: &History) {
         let start = format_millis(self.window.start / 1000 * 1000);
         if self.selection.since.is_none() {
             (self.notify)(Notice::Warning(format!(
@@ -252,7 +252,14 @@ impl StoreReader {
             "" => String::new(),
             terms => format!(" that may match `{terms}`"),
         };
-        (self.notify)(Notice::Search(format!("documents in the time range{terms}: {total}")));
+        let examples = match history.examples {
+            0 => String::new(),
+            count => format!("; of the others, only a sample of {count} was read"),
+        };
+        let total = history.total;
+        (self.notify)(Notice::Search(format!(
+            "documents in the time range{terms}: {total}{examples}"
+        )));
     }
 
     /// Reports the documents that no time range can select.
@@ -274,7 +281,7 @@ impl StoreReader {
     async fn read_history(&mut self) -> Result<(), Error> {
         let mut spool = PageSpool::new().map_err(Error::Spool)?;
         let mut history = self.start_history().await?;
-        self.describe_search(history.total);
+        self.describe_search(&history);
         let result = self.spool_history(&mut history, &mut spool).await;
         history.close(&mut self.client).await;
         let stop_cause = match result {

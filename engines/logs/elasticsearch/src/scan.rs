@@ -21,7 +21,7 @@ use crate::{
 const MAX_PAGE_SIZE: usize = 1000;
 /// The first page measures the documents. It fits into a response even if each has the 1 MiB that the viewer shows.
 const FIRST_PAGE_SIZE: usize = 50;
-/// The number of pages of the intended size that fit into a response, as room for documents that are larger than the last.
+/// The number of pages of the intended size that fit into a response. The next documents may be much larger.
 const PAGES_PER_RESPONSE: usize = 16;
 /// A scroll is replaced only if its pages are this many times too large or too small.
 const RESIZE_FACTOR: usize = 4;

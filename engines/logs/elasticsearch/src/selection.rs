@@ -1,7 +1,7 @@
 //! Extracts from a filter what a server can apply without losing a match.
 //!
-//! Words never become conditions: a filter finds them anywhere in a line, while the server knows only the tokens of some
-//! fields. Neither does the level, which is derived from many fields and from the message.
+//! Words never become conditions: a filter finds them anywhere in a line, while the server knows only the tokens of
+//! some fields. Neither does the level, which is derived from many fields and from the message.
 
 use std::{fmt, net::IpAddr};
 

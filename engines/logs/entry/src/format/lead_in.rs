@@ -104,9 +104,14 @@ impl<'a> Surroundings<'a> {
             .filter(|c| *c != b' ')
     }
 
-    fn last_word(&self) -> &'a [u8] {
-        let mut words = self.before.rsplit(|c| !c.is_ascii_alphanumeric());
-        words.find(|word| !word.is_empty()).unwrap_or_default()
+    /// Returns the first and the last word before the timestamp.
+    fn outer_words(&self) -> [&'a [u8]; 2] {
+        let words = || {
+            self.before
+                .split(|c| !c.is_ascii_alphanumeric())
+                .filter(|word| !word.is_empty())
+        };
+        [words().next(), words().next_back()].map(Option::unwrap_or_default)
     }
 }
 
@@ -115,8 +120,8 @@ impl<'a> Surroundings<'a> {
 pub(crate) struct LeadIn {
     /// The punctuation before the timestamp, backwards.
     punctuation: Vec<u8>,
-    /// The word before it, if the source writes its times in sentences, as in `Started GET "/" for ::1 at`.
-    last_word: Option<Vec<u8>>,
+    /// The first and last word, if the source writes its times in sentences, as in `Started GET "/" for ::1 at`.
+    sentence: Option<[Vec<u8>; 2]>,
     /// Whether the source has weak timestamps. If not, one is a number, or a part of a date that starts earlier.
     pub(super) has_weak_stamps: bool,
 }
@@ -124,7 +129,7 @@ pub(crate) struct LeadIn {
 impl LeadIn {
     pub(super) const NONE: LeadIn = LeadIn {
         punctuation: Vec::new(),
-        last_word: None,
+        sentence: None,
         has_weak_stamps: true,
     };
 
@@ -141,14 +146,14 @@ impl LeadIn {
             .filter(|_| is_running_clock(&times, modified / SECOND));
         LeadIn {
             punctuation: Vec::from_iter(headers.first().into_iter().flat_map(|(text, _)| text.punctuation())),
-            last_word: sentence.map(|(text, _)| text.last_word().to_vec()),
+            sentence: sentence.map(|(text, _)| text.outer_words().map(<[u8]>::to_vec)),
             has_weak_stamps: lines.iter().any(|(_, found)| found.stamp.is_weak),
         }
     }
 
     /// Returns whether a timestamp after the usual number of words is the line's own.
     pub(super) fn accepts_usual(&self, text: &Surroundings<'_>) -> bool {
-        self.last_word.is_some() || text.is_header()
+        self.sentence.is_some() || text.is_header()
     }
 
     /// Returns whether a timestamp after another number of words is the line's own.
@@ -159,7 +164,7 @@ impl LeadIn {
             Wording::Sentence => false,
         };
         resembles_header && text.has_message()
-            || self.last_word.as_deref() == Some(text.last_word())
+            || self.sentence.as_ref().is_some_and(|words| *words == text.outer_words())
             || text.precedes_level()
     }
 }

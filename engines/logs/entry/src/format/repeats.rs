@@ -8,10 +8,9 @@ use std::ops::Range;
 /// A greater number is taken for ordinary text. This is over a minute of a daemon's full throughput.
 const MAX_REPEATS: u64 = 10_000_000;
 
-/// A daemon's summary. Its spans refer to the message.
+/// A daemon's summary. Its span refers to the message.
 pub(super) struct RepeatSummary {
     pub count: u64,
-    pub digits: Range<usize>,
     /// The repeated message if the summary quotes it whole, and otherwise the summary itself.
     pub text: Range<usize>,
 }
@@ -22,7 +21,6 @@ fn number(message: &[u8], start: usize) -> Option<(RepeatSummary, &[u8])> {
     let count = std::str::from_utf8(&message[start..end]).ok()?.parse().ok()?;
     let summary = RepeatSummary {
         count,
-        digits: start..end,
         text: 0..message.len(),
     };
     (1..=MAX_REPEATS).contains(&count).then(|| (summary, &message[end..]))
@@ -31,9 +29,7 @@ fn number(message: &[u8], start: usize) -> Option<(RepeatSummary, &[u8])> {
 /// Parses rsyslog's `message repeated 5 times: [ text]`.
 #[inline]
 pub(super) fn quoting_summary(message: &[u8]) -> Option<RepeatSummary> {
-    // rsyslog starts it with a space, which some templates keep.
-    let unpadded = message.strip_prefix(b" ").unwrap_or(message);
-    let rest = unpadded.strip_prefix(b"message repeated ")?;
+    let rest = message.strip_prefix(b"message repeated ")?;
     let (summary, rest) = number(message, message.len() - rest.len())?;
     let quoted = rest.strip_prefix(b" times: [")?.strip_suffix(b"]")?;
     let text = quoted.strip_prefix(b" ").unwrap_or(quoted);

@@ -57,7 +57,13 @@ fn rfc_5424_parts(b: &[u8], time_end: usize) -> (Range<usize>, usize) {
             break;
         }
     }
-    (time_end..data, b.len().min(i.max(data + 1) + 1))
+    (time_end..data, after_padding(b, b.len().min(i.max(data + 1) + 1)))
+}
+
+/// Skips the space that rsyslog leaves before a message of RFC 3164 when it writes RFC 5424.
+fn after_padding(b: &[u8], start: usize) -> usize {
+    // Further spaces may be the indentation of a sender that adds no padding.
+    start + usize::from(b.get(start) == Some(&b' ') && b.get(start + 1) != Some(&b' '))
 }
 
 /// Returns a line's time, the span that names its writer, and where its message starts.
@@ -247,6 +253,7 @@ pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
         } else {
             structured(line, i, &mut fields)
         };
+        i = after_padding(b, i);
     } else {
         let parts = Parts::new(b, i + stamp::parse(&b[i..])?.1);
         fields.extend(parts.host.and_then(|span| as_text(line, "host", span)));
@@ -261,9 +268,12 @@ pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
     let program = program.and_then(|field| b.get(field.span.clone()?));
     let mut body = start..b.len();
     if let Some(summary) = repeats::summary(program, &b[start..]) {
-        let in_line = |span: Range<usize>| start + span.start..start + span.end;
-        fields.extend(part(line, REPEATED_FIELD, in_line(summary.digits)));
-        body = in_line(summary.text);
+        fields.push(Field {
+            name: Cow::Borrowed(REPEATED_FIELD),
+            value: FieldValue::Int(summary.count.cast_signed()),
+            span: None,
+        });
+        body = start + summary.text.start..start + summary.text.end;
     }
     let parsed = Parsed {
         fields,

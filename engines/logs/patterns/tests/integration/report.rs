@@ -50,9 +50,16 @@ impl Log {
     /// Returns each entry's pattern. Checks that exactly one filter selects it, and that the counts agree.
     pub(crate) fn partition(&self) -> Vec<usize> {
         let (report, mut owners) = (self.report(None), std::collections::BTreeMap::new());
+        let count = |row: &Row| row.line_format().map_or(1, |format| format.message_count(row.bytes()));
+        let counts =
+            std::collections::HashMap::<_, _>::from_iter(self.rows().iter().map(|row| (row.offset, count(row))));
         for (index, pattern) in report.patterns.iter().enumerate() {
             let entries = self.select(&pattern.filter);
-            assert_eq!(entries.len() as u64, pattern.count, "{pattern:?}");
+            assert_eq!(
+                entries.iter().map(|entry| counts[entry]).sum::<u64>(),
+                pattern.count,
+                "{pattern:?}"
+            );
             assert!(
                 entries.iter().all(|entry| owners.insert(*entry, index).is_none()),
                 "{pattern:?}"

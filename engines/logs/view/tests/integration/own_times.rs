@@ -45,11 +45,17 @@ fn date_in_a_message_does_not_date_the_next_entry() {
 
 #[test]
 fn banner_of_a_crash_loop_has_no_time() {
-    let is_sentence = |message: &&&str| !message.starts_with("Shop v");
-    for message in MESSAGES.iter().filter(is_sentence) {
+    for message in MESSAGES {
         let text = format!("{message}\n{TRACEBACK}").repeat(3);
         assert!(!dated(&text).contains(&true), "{text}");
     }
+}
+
+#[test]
+fn advancing_start_time_does_not_vouch_for_a_build_date() {
+    let start = |second| format!("*** Starting shop 2.0 (64bit) on [Tue Mar  3 10:00:0{second} 2026] ***\n");
+    let text = String::from_iter((1..4).map(|second| format!("{}{}\n{TRACEBACK}", start(second), MESSAGES[1])));
+    assert_eq!(Log::new(text).times().pop().unwrap(), "2026-03-03T10:00:03Z");
 }
 
 #[test]

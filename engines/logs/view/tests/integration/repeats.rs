@@ -67,6 +67,12 @@ fn summary_has_the_level_message_and_fields_of_its_quotation() {
 }
 
 #[test]
+fn rsyslogs_space_before_a_message_joins_no_entries() {
+    let log = Log::new("<35>1 2026-03-04T15:00:00Z web sshd - - -  login failed\n".repeat(2));
+    assert_eq!(log.sql("select body from log"), ["login failed"; 2]);
+}
+
+#[test]
 fn only_journald_reports_suppressed_messages() {
     let warning = |program: &str| {
         let log = Log::new(format!(
