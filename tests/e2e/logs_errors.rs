@@ -109,6 +109,17 @@ fn exceptions_in_fields_are_parsed() {
 }
 
 #[test]
+fn export_that_is_newest_first_has_one_group_with_a_library_s_frame() {
+    let house = house();
+    let rows = "timestamp,message\n1798884000003,at java.lang.Thread.run(Thread.java:8)\n\
+        1798884000002,at java.net.Socket.connect(Socket.java:6)\n1798884000001,java.net.ConnectException: refused\n";
+    house.file("export.csv", rows);
+    let found = groups(&house, &["export.csv"]);
+    let found = Vec::from_iter(found.iter().map(|group| json!([group["type"], group["frame"]["line"]])));
+    assert_eq!(found, [json!(["java.net.ConnectException", 6])]);
+}
+
+#[test]
 fn enter_shows_the_entries_of_a_new_error() {
     let house = house();
     let at = house.path().display();

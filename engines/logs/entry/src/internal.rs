@@ -11,7 +11,7 @@ pub use crate::format::syntax::written_time;
 pub use crate::format::text::unescape;
 pub use crate::format::{
     CONTINUES, EntryOrder, EntryState, LOOKAHEAD, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, SampleLine,
-    detect, has_matched, inline_format, may_be_styled, table_format,
+    TraceHints, detect, has_matched, inline_format, may_be_styled, table_format,
 };
 pub use crate::resolve::Resolver;
 pub use crate::rules::source_settings;

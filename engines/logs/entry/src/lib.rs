@@ -33,7 +33,7 @@ pub use entry::json::{field_json, value_json};
 pub use entry::request::REQUEST_FIELDS;
 pub use error::{Error, Result};
 pub use format::syntax::WrittenTime;
-pub use format::{Extractor, Field, FieldValue, Format, Parsed};
+pub use format::{Extractor, Field, FieldValue, Format, OpenTraces, Parsed};
 pub use records::RecordConverter;
 pub use route::fold_ids;
 pub use rules::{ParserConfig, SourceRule};

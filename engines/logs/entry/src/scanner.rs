@@ -10,6 +10,7 @@ use qd_core::{Severity, Timestamp};
 use qd_redact::Table;
 
 use crate::entry::Entry;
+use crate::format::TraceHints;
 use crate::format::level::{Level, severity};
 use crate::format::text::without_colours;
 use crate::format::{CONTINUES, Continuation, EntryState, Format, LOOKAHEAD, MAX_ENTRY_BYTES, Reader, SampleLine};
@@ -124,10 +125,12 @@ impl Scanner {
         let reader = &mut self.reader;
         let profile = Arc::clone(&reader.profile);
         let may_be_styled = crate::format::may_be_styled(text);
+        let mut hints = TraceHints::new(text);
         let mut pending: Option<(usize, ScannedEntry<'_>)> = None;
         reader.entry = EntryState::default();
         for (start, line) in lines(text) {
-            let number = reader.read(line.text, line.following, start as u64, may_be_styled);
+            let is_near_trace = hints.is_near(start..start + line.text.len());
+            let number = reader.read(line.text, line.following, start as u64, may_be_styled, is_near_trace);
             if number == CONTINUES {
                 if let Some((first, entry)) = &mut pending {
                     entry.raw = &text[*first..start + line.text.len()];
@@ -210,6 +213,11 @@ impl ScannedEntry<'_> {
         // The redacted row may no longer match a pattern of the user's, so a message that is only a part is kept.
         if self.format.has_unlabelled_fields() && message.as_bytes().trim_ascii() == self.head.trim_ascii() {
             message = crate::decode::text(&secret_columns::redact(self.format, &self.head)).into_owned();
+        }
+        if let Some(trace) = self.format.unprefixed(self.raw) {
+            return (trace.head_message().unwrap_or(message) + &trace.rest)
+                .trim_end()
+                .to_owned();
         }
         let mut lines = lines(self.raw).map(|(_, line)| line.text);
         let mut continuation = Continuation::new(self.format, lines.next().unwrap_or_default());

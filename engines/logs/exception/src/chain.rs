@@ -8,8 +8,9 @@ use crate::{
 };
 
 /// The words that introduce the cause of the exception before them.
-const CAUSES: [&str; 8] = [
+const CAUSES: [&str; 9] = [
     "Caused by:",
+    "Caused:",
     "caused by:",
     "Caused By:",
     "[cause]:",
@@ -74,6 +75,7 @@ fn first_exception(lines: &[Line<'_>], has_frames: bool) -> Option<(usize, Throw
             })
             .or_else(|| numbered().take(1).find_map(at_start(Confidence::Qualified)))
             .or_else(|| numbered().rev().find_map(within))
+            .or_else(|| numbered().find_map(|(at, text)| Some((at, header::parse_trailing_type(text)?))))
             .or_else(|| numbered().next_back().and_then(at_start(Confidence::Name)))
             .or_else(|| Some((0, Throwable::new(UNTYPED, lines.first().map_or("", |line| line.text)))))
     })?;

@@ -114,7 +114,7 @@ impl Exception {
         } else {
             message_shape(&root.message)
         };
-        let frame = self.top_frame().or(self.innermost_frame()).map(stable_frame);
+        let frame = self.group_frame().map(stable_frame);
         let key = [&self.outermost().kind, &root.kind, &frame.unwrap_or_default(), &message]
             .map(String::as_str)
             .join("\n");

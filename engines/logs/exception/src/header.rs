@@ -93,6 +93,13 @@ pub(crate) fn find(text: &str) -> Option<Throwable> {
     Some(inner.map_or(first, |(inner, _)| inner))
 }
 
+/// Parses `message (NoMethodError)`, as Ruby's logger prints an exception.
+pub(crate) fn parse_trailing_type(text: &str) -> Option<Throwable> {
+    let (message, kind) = text.strip_suffix(')')?.rsplit_once(" (")?;
+    let (name, rest) = split_name(kind);
+    (rest.is_empty() && confidence(name)? > Confidence::Name).then(|| Throwable::new(name, message))
+}
+
 /// Parses a text that is known to describe an exception, whether or not it names a type.
 pub(crate) fn parse_known(text: &str) -> Throwable {
     parse(text).map_or_else(|| Throwable::new(UNTYPED, text), |(link, _)| link)

@@ -157,10 +157,16 @@ impl Exception {
         self.chain_from_root().find_map(|link| link.innermost_frame.as_ref())
     }
 
+    /// Returns the frame of its group: the top frame, or the innermost one if all are in libraries.
+    #[must_use]
+    pub fn group_frame(&self) -> Option<&Frame> {
+        self.top_frame().or(self.innermost_frame())
+    }
+
     /// Returns the language, unless there are no frames.
     #[must_use]
     pub fn language(&self) -> Option<Language> {
-        self.top_frame().or(self.innermost_frame()).map(|frame| frame.language)
+        self.group_frame().map(|frame| frame.language)
     }
 }
 

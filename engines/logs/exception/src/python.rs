@@ -28,7 +28,9 @@ fn parse_exception(line: &Line<'_>, frame_indent: usize) -> Option<Throwable> {
     let (name, rest) = header::split_name(line.text);
     let message = if rest.is_empty() { rest } else { rest.strip_prefix(':')? };
     let has_usual_name = || header::parse(line.text).is_some_and(|(_, confidence)| confidence > Confidence::Name);
-    let is_exception = line.indent < frame_indent || line.indent == frame_indent && has_usual_name();
+    let is_class = name.contains('.') || name.starts_with(char::is_uppercase);
+    let is_unlike_code = || is_class && rest.starts_with(": ") || has_usual_name();
+    let is_exception = line.indent < frame_indent || line.indent == frame_indent && is_unlike_code();
     (is_exception && !name.is_empty()).then(|| Throwable::new(name, message))
 }
 
@@ -68,6 +70,14 @@ pub(crate) fn parse(lines: &[Line<'_>], is_library: LibraryTest<'_>) -> Option<V
         }
     }
     if chain.is_empty() {
+        // Some runtimes print the exception above its traceback.
+        let above = lines.windows(2).find(|pair| starts_traceback(pair[1].text));
+        if let Some(named) = above
+            .and_then(|pair| header::find(pair[0].text))
+            .filter(|link| !link.message.is_empty())
+        {
+            (frames.kind, frames.message) = (named.kind, named.message);
+        }
         chain.push(frames);
     }
     chain.reverse();

@@ -87,6 +87,10 @@ pub(crate) fn restore_lines(text: &str) -> Cow<'_, str> {
     if ESCAPED_BREAKS.iter().any(|escaped| text.contains(escaped)) {
         text = unescape(&text).into();
     }
+    // A carriage return keeps the lines of a trace in one event of a store.
+    if text.contains("\r ") || text.contains("\r\t") || text.contains("\rTraceback") {
+        text = text.replace("\r\n", "\n").replace('\r', "\n").into();
+    }
     if text.contains("Stack trace: #0 ") {
         let is_numbered = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
         text = break_before(&text, " #", is_numbered).into();

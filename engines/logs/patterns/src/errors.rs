@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use qd_catalog::{Catalog, Exception, ExceptionGroupId, Tag};
 use qd_core::{Severity, Timestamp};
-use qd_logs_view::{Entry, EntryRows, Row};
+use qd_logs_view::{Entry, EntryRows, OpenTraces, Row};
 
 use crate::{
     PatternSummary, Report,
@@ -63,6 +63,8 @@ pub struct ErrorCounter {
     /// The last entry, which further rows may continue, and their size.
     pending: Option<EntryRows>,
     pending_bytes: usize,
+    /// The entries that wait for the rest of a trace, which another writer has interrupted.
+    open_traces: OpenTraces<EntryRows>,
 }
 
 impl ErrorCounter {
@@ -81,14 +83,19 @@ impl ErrorCounter {
         }
         self.pending_bytes = 0;
         if let Some(entry) = self.pending.replace(EntryRows::new(row.clone())) {
-            self.counts.add(&entry);
+            self.counts.add_deployment(&entry);
+            self.counts.add_or_hold(&entry, &mut self.open_traces);
         }
     }
 
     /// Returns the counts with the last entry. That may still grow, so only a copy learns it.
     fn complete_counts(&self) -> ErrorCounts {
         let mut counts = self.counts.clone();
-        self.pending.iter().for_each(|entry| counts.add(entry));
+        let mut open_traces = self.open_traces.clone();
+        if let Some(last) = &self.pending {
+            counts.add_or_hold(last, &mut open_traces);
+        }
+        counts.add_traces(open_traces.finish());
         counts
     }
 
@@ -154,13 +161,33 @@ fn example(text: &str) -> String {
 }
 
 impl ErrorCounts {
-    fn add(&mut self, rows: &EntryRows) {
-        let first = rows.first();
+    fn add_deployment(&mut self, rows: &EntryRows) {
         if let Some(found) = deployment(rows)
             && self.deployment.as_ref().is_none_or(|known| known.time <= found.time)
         {
             self.deployment = Some(found);
         }
+    }
+
+    fn add_or_hold(&mut self, rows: &EntryRows, open_traces: &mut OpenTraces<EntryRows>) {
+        let first = rows.first();
+        let is_routine = rows.rows().nth(1).is_none() && first.level < Some(Severity::Warn);
+        let may_be_part = !is_routine || !open_traces.is_empty() || OpenTraces::<EntryRows>::may_start(first.bytes());
+        let is_held = may_be_part && rows.read("", |entry| open_traces.push(first.pos.source, entry, || rows.clone()));
+        self.add_traces(open_traces.take_complete());
+        if !is_held {
+            self.add(rows);
+        }
+    }
+
+    fn add_traces(&mut self, traces: impl Iterator<Item = Vec<EntryRows>>) {
+        traces
+            .filter_map(EntryRows::from_parts)
+            .for_each(|rows| self.add(&rows));
+    }
+
+    fn add(&mut self, rows: &EntryRows) {
+        let first = rows.first();
         if rows.rows().nth(1).is_none() && !may_have_exception(&first.text(), first.level) {
             return;
         }

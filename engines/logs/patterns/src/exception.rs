@@ -134,6 +134,13 @@ impl<'a> TextFields<'a> {
         Catalog::current().exception(&text)
     }
 
+    /// Parses a field of any name that has several lines, with frames among them.
+    fn parse_any_field(&self, logged: &str) -> Option<Exception> {
+        let texts = self.0.iter().filter(|(_, text)| text.trim_end().contains('\n'));
+        let mut found = texts.filter_map(|(_, text)| self.parse("", text, logged));
+        found.find(|exception| exception.innermost_frame().is_some())
+    }
+
     /// Parses an object that has a type, but no stack, as Monolog writes by default.
     fn parse_without_stack(&self) -> Option<Exception> {
         let prefixes = self.0.iter().filter_map(|(name, _)| name.strip_suffix("class"));
@@ -178,11 +185,14 @@ fn write_item(text: &mut String, item: &Value) {
     }
 }
 
+fn is_routine(level: Option<Severity>) -> bool {
+    level.is_some_and(|level| level < Severity::Warn)
+}
+
 /// Returns whether a line without further lines may have an exception. This is much cheaper than parsing it.
 pub(crate) fn may_have_exception(line: &str, level: Option<Severity>) -> bool {
     // Most lines are routine, so these are searched only for escaped line breaks.
-    let is_routine = level.is_some_and(|level| level < Severity::Warn);
-    let hints = if is_routine { &HINTS[..2] } else { &HINTS[..] };
+    let hints = if is_routine(level) { &HINTS[..2] } else { &HINTS[..] };
     level >= Some(Severity::Error) || hints.iter().any(|hint| line.contains(hint))
 }
 
@@ -204,6 +214,8 @@ pub fn find_exception(entry: &Entry<'_>) -> Option<Exception> {
         // The message may have a whole trace, of which a field repeats a part.
         Some(found) if found.innermost_frame().is_none() => in_text().or(Some(found)),
         Some(found) => Some(found),
-        None => in_text().or_else(|| fields.parse_without_stack()),
+        None => in_text()
+            .or_else(|| fields.parse_without_stack())
+            .or_else(|| fields.parse_any_field(logged).filter(|_| !is_routine(entry.level()))),
     }
 }

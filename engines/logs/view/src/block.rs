@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use qd_core::Record;
 use qd_logs_entry::internal::{
-    CONTINUES, EntryState, Level, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, is_trace_line,
+    CONTINUES, EntryState, Level, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Profile, Reader, TraceHints, is_trace_line,
 };
 
 use crate::holes::HoleMap;
@@ -103,6 +103,7 @@ impl Lines {
         // An error is reported when that block itself is read.
         let next_block = LazyCell::new(|| Split::read(store, start + BLOCK..start + 2 * BLOCK, len).ok());
         let mut joined = Vec::new();
+        let mut hints = TraceHints::new(&split.data);
         let list = split.lines.iter().enumerate().map(|(n, line)| {
             let offset = split.store_offset(line);
             let around = || {
@@ -113,10 +114,17 @@ impl Lines {
                         .map(|line| split.text(line)),
                 )
             };
-            let format = if reader.may_skip(around) {
+            let is_near_trace = hints.is_near(line.start as usize..line.end as usize);
+            let format = if !is_near_trace && reader.may_skip(around) {
                 0
             } else {
-                reader.read(split.text(line), split.following(line), offset, may_be_styled)
+                reader.read(
+                    split.text(line),
+                    split.following(line),
+                    offset,
+                    may_be_styled,
+                    is_near_trace,
+                )
             };
             if reader.entry.is_partial {
                 let end = offset + MAX_ENTRY_BYTES;
@@ -159,7 +167,11 @@ impl Lines {
 
     /// Returns whether a line starts an entry whatever precedes the block.
     fn has_certain_start(&self) -> bool {
-        self.list.iter().any(|line| {
+        // Behind a prefix, a line of a trace looks like any other until a frame has shown that prefix.
+        let start = &self.data[..self.data.len().min(BLOCK as usize / 8)];
+        let has_frames = TraceHints::new(start).has_frames();
+        let uncertain = if has_frames { start.len() as u32 } else { 0 };
+        self.list.iter().filter(|line| line.start >= uncertain).any(|line| {
             let format = self.profile.formats.get(usize::from(line.format));
             format.is_some_and(|format| !is_trace_line(format, self.bytes(line)))
         })

@@ -28,6 +28,15 @@ impl EntryRows {
         continues
     }
 
+    /// Joins the entries that are the parts of one stack trace.
+    pub fn from_parts(parts: Vec<EntryRows>) -> Option<EntryRows> {
+        parts.into_iter().reduce(|mut whole, part| {
+            whole.rest.push(part.first);
+            whole.rest.extend(part.rest);
+            whole
+        })
+    }
+
     /// Returns the first row.
     pub fn first(&self) -> &Row {
         &self.first

@@ -131,7 +131,7 @@ pub use qd_logs_entry::{
     DateOrder, Entry, Error, Extractor, Field, FieldValue, Format, Parsed, Result, ScannedEntry, Scanner, WrittenTime,
     field_json, value_json,
 };
-pub use qd_logs_entry::{REQUEST_FIELDS, RecordConverter, SourceRule};
+pub use qd_logs_entry::{OpenTraces, REQUEST_FIELDS, RecordConverter, SourceRule};
 pub use query::{Aggregate, MAX_GROUPS, Table, group_text};
 pub use read_limit::limit_reads_on_this_thread;
 pub use repeats::RepeatCount;

@@ -157,7 +157,7 @@ impl Shared {
 
 impl View {
     /// Puts the sources of a command in order, and waits for that. A pane's view does so in the background.
-    pub(crate) fn put_in_order(&self, cancelled: &dyn Fn() -> bool) -> Result<()> {
+    pub fn put_in_order(&self, cancelled: &dyn Fn() -> bool) -> Result<()> {
         let shared = self.shared();
         if !shared.is_for_queries && !shared.is_for_following {
             return Ok(());

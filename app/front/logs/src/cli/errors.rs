@@ -18,6 +18,8 @@ pub(crate) fn run(cli: &Cli, args: &ErrorsArgs) -> Result<(), Failure> {
     let limit = args.input.result_limit(args.limit)?;
     let new_since = parse_new_since(args.new_since.as_deref())?;
     let input = Input::open(cli, &args.input, &args.reading)?;
+    // The rows of a trace are joined only if they are oldest first.
+    input.view.put_in_order(&|| false).map_err(Failure::failed)?;
     let mut counter = ErrorCounter::default();
     let mut entries = 0;
     read_rows(&input, |row| {
@@ -73,7 +75,7 @@ fn print_table(groups: &[&PatternSummary], has_examples: bool, now: &TimeContext
             plain(&title),
         ]);
         let cause = exception.and_then(|found| found.root_cause());
-        let frame = exception.and_then(|found| found.top_frame());
+        let frame = exception.and_then(|found| found.group_frame());
         let example = group.example.lines().filter(|_| has_examples);
         let details = (cause.map(|cause| format!("caused by {cause}")).into_iter())
             .chain(frame.map(|frame| format!("at {frame}")))
@@ -91,7 +93,7 @@ fn print_table(groups: &[&PatternSummary], has_examples: bool, now: &TimeContext
 fn to_json(group: &PatternSummary, report: &Report) -> Value {
     let exception = group.exception.as_deref();
     let cause = exception.and_then(|found| found.root_cause());
-    let frame = exception.and_then(|found| found.top_frame());
+    let frame = exception.and_then(|found| found.group_frame());
     let known = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     json!({
         "type": exception.map(|found| &found.outermost().kind),

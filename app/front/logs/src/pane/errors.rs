@@ -37,7 +37,7 @@ pub(super) fn row(group: &Arc<PatternSummary>) -> Row<Item> {
     let exception = group.exception.as_deref();
     let root = exception.map(|found| found.root_cause().unwrap_or(found.outermost()));
     let title = root.map_or_else(|| group.template.clone(), |root| root.short_text());
-    let frame = exception.and_then(|found| found.top_frame());
+    let frame = exception.and_then(|found| found.group_frame());
     let zone = now().zone;
     let mut row = Row::new(&group.filter, Item::Pattern(Arc::clone(group)));
     row.time = group.first;
@@ -64,7 +64,7 @@ pub(super) fn detail(group: &PatternSummary, width: u16) -> Option<Detail> {
     if let Some(cause) = exception.root_cause() {
         lines.extend(wrapped_field("root cause", &cause.to_string(), width));
     }
-    if let Some(frame) = exception.top_frame() {
+    if let Some(frame) = exception.group_frame() {
         lines.extend(wrapped_field("top frame", &frame.to_string(), width));
     }
     lines.extend([

@@ -214,6 +214,9 @@ impl<'a> Entry<'a> {
                 let Some(format) = self.format else {
                     return [self.body(), rest].concat();
                 };
+                if let Some(trace) = format.unprefixed(self.whole.as_bytes()) {
+                    return [trace.head.as_deref().unwrap_or(self.body()), &trace.rest].concat();
+                }
                 let (mut message, mut continuation) =
                     (self.body().to_owned(), Continuation::new(format, self.head.as_bytes()));
                 for line in rest.split('\n').skip(1) {

@@ -1,9 +1,11 @@
 //! Recognises what runtimes, the C library and shells print when a program fails, and where that text ends.
 
+use super::frames::{self, FrameKind};
 use super::header::{self, LevelRule};
 use super::level::{ERROR, UNKNOWN};
 use super::text::{contains, starts_with_any};
-use super::trace::{is_rails_exception, is_trace};
+use super::trace::{is_rails_exception, is_trace, starts_with_type};
+use super::writer_id;
 
 /// The kind of a crash's first line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,10 +33,56 @@ pub(super) enum Section {
     Message,
     /// Indented lines, and then the error.
     BeforeError,
+    /// The source code of a Python frame, if it is printed. It may have lost its indentation.
+    Code,
     /// Free text.
     Report,
     /// Only the lines of a stack trace.
     Frames,
+    /// As [`Section::Frames`], or the cause of an exception of Ruby.
+    Backtrace(RubyOrigin),
+}
+
+/// The place at which an exception of Ruby was raised. Ruby prints its cause exactly as it would another crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RubyOrigin {
+    /// A hash of the position of the crash's first line, which tells a repeated crash from a cause.
+    first: u32,
+    /// A hash of the name of the method that raised the latest exception.
+    method: u32,
+    /// Whether the latest exception has a frame `rescue in …`, which Ruby prints before 3.4.
+    is_in_rescue: bool,
+}
+
+/// Returns the names of the methods in Ruby's frames, each with whether an exception follows it.
+fn ruby_methods(text: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
+    memchr::memmem::find_iter(text, b":in ").filter_map(|at| {
+        let rest = text.get(at + ":in '".len()..)?;
+        let (method, after) = rest.split_at(memchr::memchr(b'\'', rest)?);
+        Some((method, after.starts_with(b"': ")))
+    })
+}
+
+impl RubyOrigin {
+    fn from_headline(line: &[u8]) -> Option<RubyOrigin> {
+        let (method, _) = ruby_methods(line).next().filter(|(_, is_exception)| *is_exception)?;
+        Some(RubyOrigin {
+            first: writer_id(&line[..memchr::memmem::find(line, b":in ")?]),
+            method: writer_id(method),
+            is_in_rescue: method.starts_with(b"rescue in "),
+        })
+    }
+
+    /// Returns the origin of the exception in `line`, if that is the cause: it was rescued where this one was raised.
+    fn cause(self, line: &[u8], following: &[u8]) -> Option<RubyOrigin> {
+        let cause = RubyOrigin::from_headline(line).filter(|cause| cause.first != self.first)?;
+        let mut callers = ruby_methods(following).take_while(|(_, is_exception)| !is_exception);
+        let is_rescued = cause.method == self.method || callers.any(|(method, _)| writer_id(method) == self.method);
+        (self.is_in_rescue || is_rescued).then_some(RubyOrigin {
+            first: self.first,
+            ..cause
+        })
+    }
 }
 
 const HEADLINES: &[(&str, Headline)] = {
@@ -114,6 +162,11 @@ const HEADLINES: &[(&str, Headline)] = {
 const SIGNALS: &str = "Segmentation fault|Aborted|Killed|Bus error|Illegal instruction|Floating point exception|Bad system call|\
     Trace/breakpoint trap";
 const REPORT_ENDS: &str = "SUMMARY: |FATAL ERROR: |fatal error: |fatal runtime error: ";
+/// The lines that link the parts of a stack trace, whatever their indentation.
+const LINKS: &str = "--- End of |thrown in |During handling of the above|The above exception was|[signal |\
+    note: Some details are omitted";
+/// The links that name a further exception, which has frames of its own.
+const CAUSES: &str = "Caused by:|Caused: |Suppressed: |---> |[cause]: |Wrapped by: |[previous exception]";
 /// Unindented lines that continue a crash, but no other entry.
 const TRAILERS: &str = "note: |stack backtrace:|Stack backtrace:|Node.js v|Require stack:|- /|Emitted '|(Use `node |\
     ----- Native stack|exit status |runtime stack:|panic(|PC=0x|signal arrived |...|#|Shadow byte|=>0x|SUMMARY: |\
@@ -154,6 +207,9 @@ pub(super) fn headline(line: &[u8]) -> Option<Headline> {
         && let Some((_, kind)) = HEADLINES.iter().find(|(text, _)| line.starts_with(text.as_bytes()))
     {
         return Some(*kind);
+    }
+    if line.ends_with(b" panic recovered:") {
+        return Some(Headline::Report);
     }
     let is_failure = match start {
         [b' ' | b'\t', ..] => return indented_headline(line),
@@ -273,6 +329,34 @@ pub(super) fn is_frame(line: &[u8]) -> bool {
         && memchr::memchr2(b'(', b'/', text).is_some()
 }
 
+/// Whether a line is one of the [`LINKS`], a cause, or Java's `... 3 more`.
+pub(super) fn is_link(line: &[u8]) -> bool {
+    let text = line.trim_ascii_start();
+    starts_with_any(text, LINKS) || is_cause(text) || text.strip_prefix(b"... ").and_then(after_number).is_some()
+}
+
+/// Whether a line is one of the [`CAUSES`], or PHP's next exception.
+pub(super) fn is_cause(line: &[u8]) -> bool {
+    let text = line.trim_ascii_start();
+    starts_with_any(text, CAUSES) || text.starts_with(b"Next ") && contains(text, ".php:")
+}
+
+/// Whether a line is a function in a Rust backtrace, such as `3: shop::main`.
+pub(super) fn is_symbol(line: &[u8]) -> bool {
+    let symbol = after_number(line).and_then(|rest| rest.strip_prefix(b": "));
+    symbol.is_some_and(|symbol| contains(symbol, "::") || !symbol.contains(&b' '))
+}
+
+/// Whether a line after a Python frame is the exception, and not source code without its indentation.
+fn is_python_error(line: &[u8]) -> bool {
+    let name = line.split(|c| *c == b':').next().unwrap_or(line);
+    let is_name = name
+        .iter()
+        .all(|c| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_'));
+    let is_class = name.contains(&b'.') || name.first().is_some_and(u8::is_ascii_uppercase);
+    is_name && (is_class && name.len() < line.len() || starts_with_type(line) || line == b"StopIteration")
+}
+
 /// Whether the first frame of a Python traceback is the program's top level, so that no function caught the exception.
 pub(super) fn is_top_level(frame: &[u8]) -> bool {
     ends_with_any(frame, &["in <module>", "in _run_module_as_main"])
@@ -290,20 +374,36 @@ impl Headline {
             Headline::Failure if line.ends_with(b":") || starts_with_any(line, "Exception ignored|Error occurred") => {
                 Section::Message
             }
-            Headline::Failure | Headline::Exception => Section::Frames,
+            Headline::Failure => RubyOrigin::from_headline(line).map_or(Section::Frames, Section::Backtrace),
+            Headline::Exception => Section::Frames,
         }
     }
 }
 
 impl Section {
-    /// Returns the section after `line`, or `None` if the line is not a part of the crash.
-    pub(super) fn advance(self, line: &[u8], next: &[u8]) -> Option<Section> {
+    /// Returns the section after `line`, or `None` if the line is not a part of the crash. `following` is the raw
+    /// text after the line, and `next` its first line without any wrapper.
+    pub(super) fn advance(self, line: &[u8], next: &[u8], following: &[u8]) -> Option<Section> {
         let kind = headline(line);
         let is_indented = |line: &[u8]| matches!(line, [b' ' | b'\t', ..]);
         let level = || header::level(line, LevelRule::Lenient);
+        let precedes = |kind: FrameKind| frames::kind(next) == Some(kind);
+        let is_traceback = matches!(self, Section::BeforeError | Section::Code);
+        if self != Section::Source
+            && let Some(frame) = frames::kind(line)
+            && (kind.is_none() || is_traceback || frame == FrameKind::GoPosition)
+        {
+            return Some(self.after_frame(frame, line));
+        }
         match (self, kind) {
             (Section::Source, _) => Some(Section::BeforeError),
             _ if line.is_empty() => Some(self),
+            (Section::Backtrace(origin), Some(_)) => origin.cause(line, following).map(Section::Backtrace),
+            (Section::Code, Some(Headline::Traceback)) => None,
+            (Section::Code, _) if is_python_error(line) => Some(Section::Frames),
+            (Section::Code, _) => (is_indented(line) || level() >= ERROR).then_some(Section::BeforeError),
+            (Section::BeforeError, None) if line.starts_with(b"~") || precedes(FrameKind::Python) => Some(self),
+            (Section::Report, _) if precedes(FrameKind::GoPosition) => Some(self),
             (Section::Message, Some(kind)) => Some(kind.section(line)),
             (Section::BeforeError, Some(Headline::Traceback | Headline::SourceLocation)) => None,
             (Section::BeforeError, _) if is_indented(line) || line.starts_with(b"^") => Some(self),
@@ -314,14 +414,31 @@ impl Section {
             _ if starts_with_any(line, "During handling of the above|The above exception was") => {
                 Some(Section::Message)
             }
+            _ if starts_with_type(line) && is_frame(next) => None,
             _ => {
                 let mut words = line.split(|c| *c == b' ').filter(|word| !word.is_empty());
                 // Registers and numbered native frames.
                 let has_address = words.nth(1).is_some_and(|word| word.starts_with(b"0x"));
-                let is_heading = || is_indented(next) && headline(next).is_none() && level() == UNKNOWN;
+                let is_heading =
+                    || (is_indented(next) || is_frame(next)) && headline(next).is_none() && level() == UNKNOWN;
                 let is_trailer = starts_with_any(line, TRAILERS) || line.ends_with(b"==ABORTING");
-                (is_trace(line) || is_trailer || has_address || is_heading()).then_some(self)
+                let is_function = || is_symbol(line) || precedes(FrameKind::GoPosition);
+                let is_part = is_trace(line) || is_link(line) || is_trailer || has_address;
+                (is_part || is_heading() || is_function()).then_some(self)
             }
+        }
+    }
+
+    fn after_frame(self, frame: FrameKind, line: &[u8]) -> Section {
+        match (self, frame) {
+            (_, FrameKind::Python) => Section::Code,
+            (Section::Backtrace(origin), _) => Section::Backtrace(RubyOrigin {
+                is_in_rescue: origin.is_in_rescue || contains(line, "rescue in "),
+                ..origin
+            }),
+            // A sanitizer's report continues after the frames in it.
+            (Section::Report, FrameKind::Other) => self,
+            _ => Section::Frames,
         }
     }
 }

@@ -9,12 +9,13 @@ use std::sync::{Arc, LazyLock};
 
 use super::builtin::BUILTIN;
 use super::csv_header::{self, Choice};
+use super::frames::TraceHints;
 use super::header::{self, LevelRule};
 use super::level::UNKNOWN;
 use super::reader::normalise;
 use super::timed::{self, Layout};
 use super::trace::is_trace;
-use super::{Family, Format, dates, postgres, prefix, record, w3c};
+use super::{Family, Format, dates, frames, postgres, prefix, record, trace_start, w3c};
 use crate::settings::SourceSettings;
 use crate::stamp::{DateOrder, Missing};
 
@@ -100,6 +101,7 @@ impl Profile {
                     profile.is_structured,
                     profile.has_requests,
                     profile.has_postgres,
+                    profile.order == dates::EntryOrder::NewestFirst,
                     profile.date_order,
                     profile.missing
                 )
@@ -270,6 +272,12 @@ impl<'a> Detection<'a> {
     }
 }
 
+/// Whether a line is not evidently a part of a stack trace, bare or behind a prefix.
+fn may_start_entry(line: &SampleLine<'_>) -> bool {
+    let is_frame = || TraceHints::new(line.text).has_frames() && frames::find(line.text).is_some();
+    !is_trace(line.text) && !is_frame()
+}
+
 fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
     // Text before the first entry is a preamble, and is not representative of the rest.
     let is_plain = |line: &&SampleLine<'_>| !line.text.starts_with(b"{") && timed::search(line.text).is_none();
@@ -281,7 +289,7 @@ fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
             .iter()
             .filter(|line| !line.text.trim_ascii().is_empty())
             .collect(),
-        total: counted.iter().filter(|line| !is_trace(line.text)).count(),
+        total: counted.iter().filter(|line| may_start_entry(line)).count(),
         found: Vec::new(),
     };
     let mut others = Vec::new();
@@ -335,7 +343,7 @@ fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
         .map(|(format, count)| (format.name(), *count))
         .collect();
     counts.extend(with_level.map(|count| ("level_first", count)));
-    let unknown = detection.open.iter().filter(|line| !is_trace(line.text)).count();
+    let unknown = detection.open.iter().filter(|line| may_start_entry(line)).count();
     let known: usize = counts.iter().map(|(_, count)| count).sum();
     let is_structured = known > 0 && known >= unknown;
     counts.extend((!is_structured).then_some(("plain", unknown)));
@@ -377,6 +385,13 @@ fn mismatch_warning(format: &Format, lines: &[SampleLine<'_>]) -> Option<String>
     }
     matches!(format.0.family, Family::Template(_))
         .then(|| format!("the format `{name}` does not match some lines, such as {example}, so they lack its fields"))
+}
+
+/// Whether the rows of an export show that it is newest first. The rows of one trace have too few times to show it.
+fn has_reversed_traces(format: &Format, lines: &[SampleLine<'_>]) -> bool {
+    let texts = || lines.iter().map(|line| line.text);
+    let has_frames = format.is_record() && texts().any(|text| TraceHints::new(text).has_frames());
+    has_frames && trace_start::is_reversed(&Vec::from_iter(format.carried(texts())))
 }
 
 /// Returns the profile of a source. `modified` is when it was last changed, in nanoseconds since 1970.
@@ -423,6 +438,11 @@ pub fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modified: i64
             profile.formats[number].http_status(line.text).is_some()
         });
     }
+    let mut stamps = found.iter().filter_map(|found| found.as_ref()?.1.stamp);
+    let has_one_time = stamps.next().is_some_and(|first| stamps.all(|stamp| stamp == first));
     dates::settle(&mut profile, lines.iter().zip(found), reading, modified);
+    if (has_one_time || profile.order == dates::EntryOrder::Mixed) && has_reversed_traces(&profile.formats[0], &lines) {
+        profile.order = dates::EntryOrder::NewestFirst;
+    }
     profile
 }

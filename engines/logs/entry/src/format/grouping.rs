@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 
 use super::crash::{self, Headline, Section};
 use super::level::{ERROR, FATAL, INFO, Level, UNKNOWN, WARN};
+use super::prefixed_trace::PrefixedTrace;
 use super::{Family, Format, Quick, Shape, postgres};
 use crate::stamp::NONE;
 
@@ -39,6 +40,8 @@ pub struct EntryState {
     pub(super) backend: Option<NonZeroU32>,
     /// The position within a crash or a logged exception.
     pub(super) section: Option<Section>,
+    /// The position within a trace behind a prefix.
+    pub(super) trace: Option<PrefixedTrace>,
 }
 
 impl Default for EntryState {
@@ -55,6 +58,7 @@ impl Default for EntryState {
             is_record: false,
             backend: None,
             section: None,
+            trace: None,
         }
     }
 }
@@ -119,7 +123,7 @@ impl EntryState {
         let text = format.payload(line);
         let mut later = following.split_inclusive(|c| *c == b'\n');
         let next = format.payload(later.next().unwrap_or_default().trim_ascii_end());
-        if let Some(section) = section.and_then(|section| section.advance(&text, &next)) {
+        if let Some(section) = section.and_then(|section| section.advance(&text, &next, following)) {
             self.section = Some(section);
             return Role::Continuation;
         }

@@ -8,6 +8,7 @@
 mod access;
 mod access_tail;
 mod builtin;
+mod carried;
 mod cef;
 mod container;
 pub(crate) mod content;
@@ -22,6 +23,7 @@ pub(crate) mod embedded;
 mod extract;
 mod fields;
 mod fold;
+mod frames;
 mod grouping;
 mod header;
 mod http;
@@ -32,14 +34,17 @@ pub(crate) mod level;
 pub(crate) mod logfmt;
 mod message;
 mod mysql;
+mod open_traces;
 mod pairs;
 pub(crate) mod phrase;
 mod positional;
 mod postgres;
 mod prefix;
+mod prefixed_trace;
 mod prose;
 mod reader;
 pub(crate) mod record;
+mod shared_prefix;
 mod special;
 mod statement;
 pub(crate) mod syntax;
@@ -48,6 +53,7 @@ mod template;
 pub(crate) mod text;
 mod timed;
 mod trace;
+mod trace_start;
 mod user;
 mod w3c;
 mod wrapper;
@@ -60,9 +66,11 @@ pub use dates::EntryOrder;
 pub use detect::{Profile, SampleLine, detect};
 pub use extract::{Extractor, has_matched};
 pub use fields::{Field, FieldValue, Parsed};
+pub use frames::TraceHints;
 pub use grouping::EntryState;
 use header::LevelRule;
 use level::Level;
+pub use open_traces::OpenTraces;
 pub use reader::{CONTINUES, LOOKAHEAD, MAX_ENTRY_BYTES, MAX_TRACE_BYTES, Reader, may_be_styled};
 pub use user::{inline_format, table_format};
 pub(crate) use wrapper::Continuation;
@@ -333,6 +341,11 @@ impl Format {
         field
             .and_then(|field| Some(Lookup::Found(field.value, line.get(field.span?)?)))
             .unwrap_or(Lookup::NeedsParse)
+    }
+
+    /// Whether each line is a record of a logger or a store, with its own time and fields.
+    fn is_record(&self) -> bool {
+        matches!(self.0.family, Family::Json(_) | Family::Csv(_))
     }
 
     pub(crate) fn is_table(&self) -> bool {

@@ -2,17 +2,21 @@
 //!
 //! A line in a known format starts an entry. Any other line continues the entry before it if it looks like a part of a stack
 //! trace, or if that entry's format has messages of several lines. Otherwise it is an entry of its own.
-//! Crashes and wrapped lines are grouped by [`EntryState::group`].
+//! Crashes and wrapped lines are grouped by [`EntryState::group`], and traces behind any prefix by [`trace_start`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::crash::Section;
+use super::frames::LONG_ROW_BYTES;
 use super::grouping::{EntryState, Role};
 use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, UNKNOWN, WARN};
+use super::prefixed_trace::TraceRelation;
 use super::text::without_colours;
-use super::trace::{is_trace, starts_trace};
-use super::{Family, Profile, Quick, Shape, http, postgres};
+use super::trace::{is_trace, starts_trace, starts_with_type};
+use super::trace_start::{self, Head, MAX_LEAD_LINES, TraceStart};
+use super::{EntryOrder, Family, Profile, Quick, Shape, http, postgres};
 use crate::resolve::Resolver;
 use crate::stamp::{NONE, SECOND};
 
@@ -28,7 +32,7 @@ pub const LOOKAHEAD: usize = 2048;
 /// The number of lines of an entry that do not look like a stack trace. More are taken for a change to plain text.
 const MAX_MESSAGE_LINES: u8 = 100;
 /// The time in nanoseconds within which a wrapped line may continue an entry.
-const MAX_TRACE_DELAY: u64 = 5 * SECOND as u64;
+pub(super) const MAX_TRACE_DELAY: u64 = 5 * SECOND as u64;
 
 /// Removes what hides a line's format: a byte order mark or NULs in front, and colours.
 #[inline]
@@ -57,6 +61,13 @@ pub(super) fn normalise(line: &[u8], may_be_styled: bool) -> Cow<'_, [u8]> {
 #[inline]
 pub fn may_be_styled(text: &[u8]) -> bool {
     memchr::memchr2(0x1b, 0xc2, text).is_some()
+}
+
+/// Returns the lines that are complete in the text after a line.
+fn whole_lines(following: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_cut = following.len() >= LOOKAHEAD;
+    let lines = following.split_inclusive(|c| *c == b'\n');
+    lines.filter_map(move |line| line.strip_suffix(b"\n").or((!is_cut).then_some(line)))
 }
 
 impl Profile {
@@ -133,12 +144,14 @@ impl Reader {
         self.is_skimming
             && self.entry.is_record
             && !self.entry.is_partial
+            && self.entry.trace.is_none()
             && lines().is_some_and(|lines| lines.iter().all(is_object))
     }
 
     /// Reads the line at `offset`. Returns the number of its format, or [`CONTINUES`], and updates [`Reader::entry`].
+    /// `is_near_trace` comes from [`super::TraceHints::is_near`].
     // Not inlined: in another crate, each parser that it calls would become a call of its own.
-    pub fn read(&mut self, line: &[u8], following: &[u8], offset: u64, may_be_styled: bool) -> u8 {
+    pub fn read(&mut self, line: &[u8], following: &[u8], offset: u64, may_be_styled: bool, is_near_trace: bool) -> u8 {
         let line = &*normalise(line, may_be_styled);
         let is_open = offset < self.entry.end;
         if self.entry.is_partial && offset + (MAX_TRACE_BYTES - MAX_ENTRY_BYTES) >= self.entry.end {
@@ -151,6 +164,109 @@ impl Reader {
         if self.profile.has_comments && self.continues_row(line, is_open) {
             return CONTINUES;
         }
+        if is_near_trace || self.entry.trace.is_some() {
+            return self.read_near_trace(line, following, offset, is_near_trace);
+        }
+        self.read_by_format(line, following, offset)
+    }
+
+    /// Reads a line that may start or continue a stack trace behind a prefix.
+    #[cold]
+    fn read_near_trace(&mut self, line: &[u8], following: &[u8], offset: u64, may_start: bool) -> u8 {
+        let profile = Arc::clone(&self.profile);
+        let found = profile.find(line, following);
+        let stamp = found.and_then(|(_, quick)| quick.stamp);
+        // Lines that are newest first are joined once the viewer has sorted them.
+        let is_reversed = profile.order == EntryOrder::NewestFirst && stamp.is_some();
+        if is_reversed || self.entry.is_partial || profile.tried == 0 {
+            return self.read_by_format(line, following, offset);
+        }
+        let plain = profile.formats.len() - 1;
+        let format = &profile.formats[found.map_or(plain, |(number, _)| number.into())];
+        // A secret that only a pattern names is redacted in an entry's first line alone.
+        let has_secret = || {
+            crate::secret_columns::columns(format, line)
+                .iter()
+                .any(|(_, is_secret)| *is_secret)
+        };
+        if format.has_unlabelled_fields() && !format.is_table() && has_secret() {
+            return self.read_by_format(line, following, offset);
+        }
+        let is_text = found.is_none() && profile.formats[profile.tried].quick(line, following).is_none();
+        let mut rows = format.carried(std::iter::once(line).chain(whole_lines(following)));
+        let Some(row) = rows.next() else {
+            return self.read_by_format(line, following, offset);
+        };
+        let time = stamp.map_or(NONE, |stamp| self.resolver.resolve(&stamp));
+        let is_partial = found.is_some_and(|(_, quick)| quick.is_partial);
+        if self.may_extend_trace(offset, time, is_partial, format.is_record())
+            && let Some(trace) = &mut self.entry.trace
+        {
+            match trace.offer(&row, rows, following) {
+                TraceRelation::Continues => {
+                    self.entry.is_partial = is_partial;
+                    return CONTINUES;
+                }
+                TraceRelation::Unrelated if is_text && trace.is_before_frames() => return CONTINUES,
+                TraceRelation::Unrelated => {}
+                TraceRelation::Ends | TraceRelation::Interrupts => self.entry.end = 0,
+            }
+        }
+        let find_start = || {
+            let rows = format.carried(std::iter::once(line).chain(whole_lines(following)));
+            trace_start::find(&Vec::from_iter(rows.take(MAX_LEAD_LINES)), line.len() > LONG_ROW_BYTES)
+        };
+        match may_start.then(find_start).flatten() {
+            Some(start) => self.start_trace(start, is_text, (line, following), offset),
+            None => self.read_by_format(line, following, offset),
+        }
+    }
+
+    /// Whether a line is close enough to the current entry, in the source and in time, to continue its trace.
+    fn may_extend_trace(&self, offset: u64, time: i64, is_partial: bool, is_record: bool) -> bool {
+        // The rest of a partial line must be within `MAX_ENTRY_BYTES` of the entry's start.
+        let margin = if is_partial {
+            MAX_TRACE_BYTES - MAX_ENTRY_BYTES / 2
+        } else {
+            0
+        };
+        let has_times = time != NONE && self.entry.time != NONE;
+        // An export's rows that are out of order have yet to be sorted.
+        let is_apart = time.abs_diff(self.entry.time) > MAX_TRACE_DELAY || is_record && time < self.entry.time;
+        offset + margin < self.entry.end && !(has_times && is_apart)
+    }
+
+    /// Reads the first line of a trace behind a prefix. `is_text` is whether it has neither a time nor a level.
+    fn start_trace(&mut self, start: TraceStart, is_text: bool, (line, following): (&[u8], &[u8]), offset: u64) -> u8 {
+        let entry = &mut self.entry;
+        let is_first_trace = is_text && start.head != Head::Untyped && entry.section.is_none();
+        let is_logged = offset < entry.end && (WARN..UNKNOWN).contains(&entry.level) && !entry.is_record;
+        let number = if is_first_trace && is_logged {
+            CONTINUES
+        } else {
+            if is_first_trace || is_text && start.head != Head::Untyped && entry.trace.is_some() {
+                entry.end = 0;
+            }
+            self.read_by_format(line, following, offset)
+        };
+        let entry = &mut self.entry;
+        (entry.trace, entry.section) = (Some(start.trace), Some(Section::Frames));
+        if number != CONTINUES {
+            entry.end = offset + MAX_TRACE_BYTES;
+            // Wrappers give info to all that a program prints. Any other level was chosen.
+            entry.level = match (entry.level, start.head) {
+                (INFO | UNKNOWN, Head::Exception) => ERROR,
+                (INFO | UNKNOWN, Head::Logged(level)) => level,
+                (level, _) => level,
+            };
+        }
+        number
+    }
+
+    /// Reads a line by its format alone.
+    #[inline(always)]
+    fn read_by_format(&mut self, line: &[u8], following: &[u8], offset: u64) -> u8 {
+        let is_open = offset < self.entry.end;
         let Some((number, quick)) = self.profile.find(line, following) else {
             return self.read_text(line, following, offset);
         };
@@ -158,10 +274,7 @@ impl Reader {
         let is_fragment = std::mem::replace(&mut self.entry.is_partial, quick.is_partial);
         let is_same_writer = is_open && quick.writer == self.entry.writer;
         // A store's record has its own time and fields, so it stays an entry even if it has PostgreSQL's `DETAIL`.
-        let is_record = || {
-            let family = &self.profile.formats[usize::from(number)].0.family;
-            matches!(family, Family::Json(_) | Family::Csv(_))
-        };
+        let is_record = || self.profile.formats[usize::from(number)].is_record();
         if is_same_writer && (is_fragment || self.entry.has_detail(line) && !is_record()) {
             return CONTINUES;
         }
@@ -230,7 +343,7 @@ impl Reader {
                 Role::Other => {}
             }
         }
-        if is_open && is_trace(line) {
+        if is_open && is_trace(line) && !self.is_next_exception(line, following) {
             return CONTINUES;
         }
         if let Some(quick) = self.profile.formats[level_first].quick(line, following) {
@@ -254,6 +367,12 @@ impl Reader {
             self.entry.end = end;
         }
         plain as u8
+    }
+
+    /// Whether a line is an exception with frames, after a trace that no logger's message precedes.
+    fn is_next_exception(&self, line: &[u8], following: &[u8]) -> bool {
+        let is_after_trace = self.entry.section.is_some() || self.entry.level == UNKNOWN;
+        is_after_trace && self.entry.message_lines == 0 && starts_with_type(line) && starts_trace(line, following)
     }
 
     /// Whether a line has a status 5xx, which the current entry's level would hide.
@@ -280,6 +399,7 @@ impl Reader {
             is_record: quick.shape == Shape::Record,
             backend: label.map(|label| label.backend),
             section: None,
+            trace: None,
         };
         self.status = quick.status;
         if self.profile.has_requests && quick.status.is_none() {

@@ -1,6 +1,7 @@
 //! Recognises the lines of stack traces, which belong to the entry before them.
 
 use super::crash::is_frame;
+use super::frames;
 use super::text::{contains, starts_with_any};
 
 /// How the unindented lines of Java, Python, Go, Node, .NET and PHP traces start.
@@ -33,14 +34,18 @@ fn is_exception(name: &[u8]) -> bool {
                 .any(|end| class.ends_with(end)))
 }
 
-/// Removes the tag that Rails puts before each line of a request: `[REQUEST-ID] `.
-fn without_request_id(line: &[u8]) -> &[u8] {
-    const UUID_BYTES: usize = 36;
-    match line.split_at_checked(UUID_BYTES + 1) {
-        Some(([b'[', id @ ..], [b']', rest @ ..])) if id.iter().all(|c| c.is_ascii_hexdigit() || *c == b'-') => {
-            rest.trim_ascii()
-        }
-        _ => line,
+/// Splits off a leading name of a class or a function.
+fn split_name(line: &[u8]) -> (&[u8], &[u8]) {
+    let is_name = |c: &&u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'$' | b'_' | b'\\' | b'/' | b'-');
+    line.split_at(line.iter().take_while(is_name).count())
+}
+
+/// Whether a line starts with the name of an exception, or of any class with a namespace.
+pub(super) fn starts_with_type(line: &[u8]) -> bool {
+    match split_name(line) {
+        ([b'A'..=b'Z', ..], [b':', b':', b'A'..=b'Z', ..]) => true,
+        (name, [] | [b':', ..] | [b' ', b'(' | b'[', ..]) => is_exception(name),
+        _ => false,
     }
 }
 
@@ -70,11 +75,8 @@ pub(super) fn is_unindented_part(line: &[u8]) -> bool {
     let is_ruby_frame = |line: &[u8]| line.ends_with(b"'") && (contains(line, ":in `") || contains(line, ":in '"));
     match line {
         [b'#', b'0'..=b'9', ..] => contains(line, "): ") || contains(line, "]: ") || contains(line, " {main}"),
-        [b'[', ..] => {
-            let text = without_request_id(line);
-            let is_rails = text.is_empty() || is_ruby_frame(text) || is_rails_exception(text);
-            is_rails || starts_with_any(line, "[stacktrace]|[previous exception]")
-        }
+        [b'[', ..] => starts_with_any(line, "[stacktrace]|[previous exception]"),
+        [b'a', b't', b' ', ..] => frames::is_bare(line),
         b"\"}" | b"\"} " | b"Stack trace:" => true,
         [b'N', b'e', b'x', b't', b' ', ..] => contains(line, ".php:"),
         [b'a'..=b'z', ..] => is_ruby_frame(line) || is_go_function(line),
@@ -86,13 +88,14 @@ pub(super) fn is_unindented_part(line: &[u8]) -> bool {
 pub(super) fn starts_trace(line: &[u8], following: &[u8]) -> bool {
     let is_goroutine = line.starts_with(b"goroutine ") && line.ends_with(b"]:");
     let next = || following.split(|c| *c == b'\n').next().unwrap_or_default();
-    is_goroutine || matches!(following, [b' ' | b'\t', ..]) && is_frame(next().trim_ascii_end())
+    is_goroutine
+        || matches!(following, [b' ' | b'\t', ..]) && is_frame(next().trim_ascii_end())
+        || following.starts_with(b"at ") && frames::is_bare(next())
 }
 
 /// Whether a line is empty, indented, or has the shape of a line of a stack trace.
 pub(super) fn is_trace(line: &[u8]) -> bool {
-    let is_name = |c: &&u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'$' | b'_' | b'\\' | b'/' | b'-');
-    let (name, rest) = line.split_at(line.iter().take_while(is_name).count());
+    let (name, rest) = split_name(line);
     match (name, rest) {
         ([], [] | [b' ' | b'\t' | b'}' | b']' | b')', ..] | [b'#', b'0'..=b'9', ..] | b"\"}" | b"\"} ") => true,
         // A line of an XML dump.

@@ -47,7 +47,7 @@ impl Format {
         }
     }
 
-    fn is_partial(&self, line: &[u8]) -> bool {
+    pub(super) fn is_partial(&self, line: &[u8]) -> bool {
         if let Family::Csv(columns) = &self.0.family {
             return super::csv::cells(line, columns.delimiter).any(|cell| cell.is_open);
         }

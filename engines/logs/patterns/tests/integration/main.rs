@@ -4,5 +4,6 @@
 
 mod loghub;
 mod miner;
+mod prefixes;
 mod report;
 mod statements;

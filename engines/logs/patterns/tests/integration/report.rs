@@ -20,7 +20,8 @@ impl Log {
         Self { view, _file: file }
     }
 
-    fn rows(&self) -> Vec<Row> {
+    pub(crate) fn rows(&self) -> Vec<Row> {
+        self.view.put_in_order(&|| false).unwrap();
         let mut rows = Vec::new();
         let mut push = |row: &Row| {
             rows.push(row.clone());

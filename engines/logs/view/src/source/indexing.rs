@@ -152,7 +152,13 @@ impl Source {
         let mut reader = self.reader(store, profile, NONE);
         reader.resolver.set_latest(limit);
         let mut times = split.lines.iter().map(|line| {
-            reader.read(split.text(line), split.following(line), u64::from(line.start), true);
+            reader.read(
+                split.text(line),
+                split.following(line),
+                u64::from(line.start),
+                true,
+                false,
+            );
             reader.entry.time
         });
         times.find(|time| *time != NONE).unwrap_or(NONE)
