@@ -135,7 +135,12 @@ pub(crate) fn parse_php(text: &str) -> Option<(Throwable, Option<Frame>)> {
         Throwable::new(kind, rest.trim_start_matches(" with message ").trim_matches('\''))
     } else if let Some((_, rest)) = described.split_once("Fatal error: ") {
         let uncaught = rest.trim_start().strip_prefix("Uncaught ");
-        let link = uncaught.map(parse_known);
+        // The word says that a type follows, and some of PHP's own are in lower case.
+        let typed = |text: &str| match split_name(text) {
+            (name, rest) if let Some(message) = rest.strip_prefix(": ") => Throwable::new(name, message),
+            _ => parse_known(text),
+        };
+        let link = uncaught.map(typed);
         link.or_else(|| frame.is_some().then(|| Throwable::new("Fatal error", rest)))?
     } else if let Some((_, message)) = described.split_once("Parse error: ").filter(|_| frame.is_some()) {
         Throwable::new("Parse error", message)

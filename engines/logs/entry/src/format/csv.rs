@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::fields::{Field, FieldValue, Parsed, typed_with_units};
 use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, Level, UNKNOWN, WARN};
-use super::{Lookup, Quick, Shape, embedded, http, json, message};
+use super::{Lookup, Quick, Shape, csv_bare_quotes, embedded, http, json, message};
 use crate::records::FENCE;
 use crate::stamp::{self, Stamp, Zone};
 
@@ -22,7 +22,7 @@ pub(super) struct Cell {
     pub is_open: bool,
 }
 
-type Cells = SmallVec<Cell, 16>;
+pub(super) type Cells = SmallVec<Cell, 16>;
 
 /// Returns the first quote from `i` on that is not doubled.
 fn closing_quote(b: &[u8], mut i: usize) -> Option<usize> {
@@ -101,6 +101,8 @@ pub(super) struct Columns {
     pub delimiter: u8,
     /// Whether lines that start with `#` describe the table, as in Zeek's logs.
     pub has_directives: bool,
+    /// Whether the quotes inside a cell are not doubled. See [`csv_bare_quotes`].
+    pub has_bare_quotes: bool,
     pub names: Vec<String>,
     /// The header and any title above it.
     pub header_lines: Vec<Vec<u8>>,
@@ -137,8 +139,28 @@ impl Columns {
             || self.has_directives && line.starts_with(b"#")
     }
 
+    /// Returns the cells of a row with bare quotes, or `None` for any other.
+    fn bare_cells(&self, line: &[u8]) -> Option<Cells> {
+        (self.has_bare_quotes && line.starts_with(b"\""))
+            .then(|| csv_bare_quotes::cells(line, self.delimiter, self.names.len()))
+    }
+
+    /// Returns all cells of a row, even those beyond the last column.
+    pub(super) fn all_cells(&self, line: &[u8]) -> Cells {
+        self.bare_cells(line)
+            .unwrap_or_else(|| cells(line, self.delimiter).collect())
+    }
+
+    /// Returns whether a row ends in an open quote.
+    pub(super) fn is_partial(&self, line: &[u8]) -> bool {
+        self.all_cells(line).last().is_some_and(|cell| cell.is_open)
+    }
+
     /// Returns a row's cells. The last column takes any excess, as a message with unquoted delimiters needs.
     fn row(&self, line: &[u8]) -> Cells {
+        if let Some(row) = self.bare_cells(line) {
+            return row;
+        }
         let mut all = cells(line, self.delimiter);
         let mut row: Cells = all.by_ref().take(self.names.len()).collect();
         if let Some(last) = row.last_mut().filter(|last| !last.is_quoted)
@@ -182,7 +204,7 @@ impl Columns {
     fn wrapped(&self, line: &[u8], row: &[Cell]) -> Option<Quick> {
         let cell = row.get(self.message_column(line, row).filter(|_| self.has_wrapped_lines)?)?;
         let mut text = Cow::Borrowed(&line[cell.span.clone()]);
-        if cell.is_quoted && memchr(b'"', &text).is_some() {
+        if cell.is_quoted && !self.has_bare_quotes && memchr(b'"', &text).is_some() {
             text = Cow::Owned(crate::decode::text(&text).replace("\"\"", "\"").into_bytes());
         }
         let mut quick = message::stored(&text);
@@ -249,6 +271,9 @@ impl Columns {
     /// Reads a line that follows an open quote, and returns whether one is open after it. Returns `None` for a whole
     /// row with a time, so that a stray quote does not swallow the rows after it.
     pub(super) fn continue_cell(&self, line: &[u8]) -> Option<bool> {
+        if self.has_bare_quotes {
+            return csv_bare_quotes::continue_cell(line, self.delimiter, self.names.len());
+        }
         let row = self.row(line);
         let quote = closing_quote(line, 0);
         let is_closed = quote.is_some_and(|at| line.get(at + 1).is_none_or(|c| *c == self.delimiter));
@@ -275,7 +300,7 @@ impl Columns {
     fn value<'a>(&self, line: &'a str, column: usize, cell: &Cell) -> FieldValue<'a> {
         match &line[cell.span.clone()] {
             "" => FieldValue::Null,
-            text if cell.is_quoted && text.contains('"') => {
+            text if cell.is_quoted && !self.has_bare_quotes && text.contains('"') => {
                 let text = text.replace("\"\"", "\"");
                 // Datadog writes each value as a JSON string.
                 let decoded = self

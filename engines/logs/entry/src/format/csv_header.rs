@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use super::csv::{Columns, cells, local_number, time_shape};
+use super::csv::{Cell, Columns, cells, local_number, time_shape};
 use super::fields::{FieldValue, typed_with_units};
 use super::level::{self, UNKNOWN};
 use super::ranking::{self, Rank};
@@ -39,9 +39,38 @@ struct Sample {
     rows: Vec<Vec<String>>,
 }
 
-fn split(line: &[u8], delimiter: u8) -> Vec<String> {
-    let texts = cells(line, delimiter).map(|cell| crate::decode::text(line[cell.span].trim_ascii()).into_owned());
-    texts.collect()
+fn texts(line: &[u8], row: impl IntoIterator<Item = Cell>) -> Vec<String> {
+    let text = |cell: Cell| crate::decode::text(line[cell.span].trim_ascii()).into_owned();
+    row.into_iter().map(text).collect()
+}
+
+/// Returns the texts of the first rows among the lines after a header.
+fn sample_rows(columns: &Columns, lines: &[SampleLine<'_>]) -> Vec<Vec<String>> {
+    let (mut rows, mut rest) = (Vec::new(), lines.iter().map(|line| line.text));
+    while let Some(line) = rest.next().filter(|_| rows.len() < MAX_SAMPLE_ROWS) {
+        if columns.is_partial(line) {
+            let row = columns.join(line, &mut rest);
+            rows.push(texts(&row, columns.all_cells(&row)));
+        } else if !columns.is_filler(line) && (line.contains(&columns.delimiter) || !line.starts_with(b"#")) {
+            rows.push(texts(line, columns.all_cells(line)));
+        }
+    }
+    rows
+}
+
+/// Returns the rows of the sample, and sets `has_bare_quotes` if they fit the header only with those.
+fn fit_rows(columns: &mut Columns, header: &[u8], lines: &[SampleLine<'_>]) -> Vec<Vec<String>> {
+    let width = columns.names.len();
+    let misfits = |rows: &[Vec<String>]| rows.iter().filter(|row| row.len() != width).count();
+    let rows = sample_rows(columns, lines);
+    // The end of the sample may cut one row, and a stray quote may damage another.
+    if misfits(&rows) < 2 || width < 2 || !cells(header, columns.delimiter).all(|cell| cell.is_quoted) {
+        return rows;
+    }
+    columns.has_bare_quotes = true;
+    let bare = sample_rows(columns, lines);
+    columns.has_bare_quotes = bare.len() > 1 && misfits(&bare[..bare.len() - 1]) == 0;
+    if columns.has_bare_quotes { bare } else { rows }
 }
 
 fn timestamp(text: &str) -> Option<Stamp> {
@@ -346,7 +375,8 @@ impl Sample {
 /// Reads the lines as a table whose header is line `at`.
 fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> Option<(Columns, Sample)> {
     let after_label = lines[at].text.strip_prefix(b"#fields\t");
-    let mut header = split(after_label.unwrap_or(lines[at].text), delimiter);
+    let header_line = after_label.unwrap_or(lines[at].text);
+    let mut header = texts(header_line, cells(header_line, delimiter));
     let names = || header.iter().filter(|name| !name.is_empty());
     let is_wide_enough = names().count() >= 2 || is_single_column(&lines[at..], &header);
     if !is_wide_enough || choice == Choice::Detected && !are_names(&header) {
@@ -359,14 +389,7 @@ fn table(lines: &[SampleLine<'_>], at: usize, delimiter: u8, choice: Choice) -> 
         header_lines: lines[..=at].iter().map(|line| line.text.to_vec()).collect(),
         ..Columns::default()
     };
-    let (mut rows, mut rest) = (Vec::new(), lines[at + 1..].iter().map(|line| line.text));
-    while let Some(line) = rest.next().filter(|_| rows.len() < MAX_SAMPLE_ROWS) {
-        if cells(line, delimiter).any(|cell| cell.is_open) {
-            rows.push(split(&columns.join(line, &mut rest), delimiter));
-        } else if !columns.is_filler(line) && (line.contains(&delimiter) || !line.starts_with(b"#")) {
-            rows.push(split(line, delimiter));
-        }
-    }
+    let rows = fit_rows(&mut columns, header_line, &lines[at + 1..]);
     // Windows' Event Viewer gives its last column, the message, no name.
     let has_quoted_excess = |line: &SampleLine<'_>| {
         cells(line.text, delimiter)

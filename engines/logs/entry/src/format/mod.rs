@@ -14,6 +14,7 @@ mod container;
 pub(crate) mod content;
 mod crash;
 mod csv;
+mod csv_bare_quotes;
 mod csv_header;
 mod dates;
 mod detect;

@@ -68,6 +68,17 @@ fn is_key(key: &[u8]) -> bool {
     key.len() <= MAX_KEY_BYTES && matches!(key, [b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@', ..]) && !key.ends_with(b".")
 }
 
+/// Returns the length of a `key=value` or `key="a value"` at the start, with the space after it.
+pub(super) fn leading_length(b: &[u8]) -> Option<usize> {
+    let key = run(b, is_key_byte);
+    let value = b[key..].strip_prefix(b"=").filter(|_| is_key(&b[..key]))?;
+    let length = match value.first()? {
+        b'"' => super::text::closing(value, 1)? + 1,
+        _ => run(value, |c| c != b' '),
+    };
+    (value.get(length) == Some(&b' ')).then_some(key + length + 2)
+}
+
 fn starts_with_key(b: &[u8], separator: u8) -> bool {
     let length = run(b, is_key_byte);
     b.get(length) == Some(&separator) && is_key(&b[..length])

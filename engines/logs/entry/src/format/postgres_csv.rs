@@ -72,7 +72,10 @@ pub(super) fn detect(lines: &[SampleLine<'_>]) -> Option<Format> {
     let mut is_in_quotes = false;
     for line in lines.iter().map(|line| line.text) {
         let time_end = stamp::parse(line).map(|(_, end)| end);
-        let record = time_end.and_then(|end| columns(line).filter(|columns| columns[0].end == end));
+        // The first column may end with a zone that qd does not know.
+        let is_zone = |rest: &[u8]| rest.trim_ascii_start().iter().all(u8::is_ascii_alphabetic);
+        let is_time = |column: &Range<usize>| line.get(time_end?..column.end).map(is_zone);
+        let record = time_end.and_then(|_| columns(line).filter(|columns| is_time(&columns[0]) == Some(true)));
         let has_odd_quotes = memchr::memchr_iter(b'"', line).count() % 2 == 1;
         if let Some(columns) = record {
             records += 1;

@@ -6,7 +6,7 @@ use super::fields::{Parsed, captures};
 use super::header::{self, LevelRule};
 use super::lead_in::{LeadIn, Surroundings};
 use super::level::{ERROR, UNKNOWN};
-use super::{Quick, Shape, crash, message};
+use super::{Quick, Shape, crash, message, pairs};
 use crate::stamp::{self, Missing, Stamp};
 
 /// The number of words that may precede a timestamp.
@@ -83,6 +83,18 @@ pub(super) fn search(line: &[u8]) -> Option<StampMatch> {
         .find_map(|(words, start)| at_word(line, words, start))
 }
 
+/// Returns the timestamp of a header that follows pairs, as in `error="no route" 2027-01-02T10:00:00Z proxy [error]`.
+#[cold]
+fn after_pairs(line: &[u8]) -> Option<StampMatch> {
+    let mut start = 0;
+    while let Some(length) = pairs::leading_length(&line[start..]) {
+        start += length;
+    }
+    let found = (start > 0).then(|| at_word(line, 0, start))??;
+    let has_level = || header::level(&line[found.end..], LevelRule::Lenient) != UNKNOWN;
+    (!found.stamp.is_weak && has_level()).then_some(found)
+}
+
 impl Layout {
     /// A timestamp at the start, and an unknown layout after it.
     pub(super) const LEADING: Layout = Layout {
@@ -117,7 +129,7 @@ impl Layout {
             .nth(self.words)
             .and_then(|start| at_word(line, self.words, start));
         if self.words == 0 {
-            return usual;
+            return usual.or_else(|| after_pairs(line));
         }
         if let Some(found) = usual.filter(|found| !found.stamp.is_weak || self.lead_in.has_weak_stamps) {
             return self
@@ -138,7 +150,7 @@ impl Layout {
         let found = self.find(line)?;
         let rest = &line[found.end..];
         let mut level = UNKNOWN;
-        if found.start > 1 {
+        if found.start > 1 && (self.words > 0 || pairs::leading_length(line).is_none()) {
             // The first field of a bracket that the timestamp is in, as in `[E 260304 15:00:00 web:1]`.
             let in_bracket = matches!(line, [b'[', _, b' ', ..]);
             level = header::level(if in_bracket { line } else { &line[..found.start] }, LevelRule::Lenient);
@@ -163,9 +175,16 @@ impl Layout {
         (is_main || !found.stamp.is_weak || quick.level != UNKNOWN).then_some(quick)
     }
 
+    /// Returns the text after the timestamp, or all of it if pairs precede that, since they are the message.
+    fn after_time<'a>(&self, line: &'a str) -> Option<&'a str> {
+        let found = self.find(line.as_bytes())?;
+        let has_pairs = self.words == 0 && pairs::leading_length(line.as_bytes()).is_some();
+        line.get(if has_pairs { 0 } else { found.end }..)
+    }
+
     /// Returns the message without the time and the level.
     pub(super) fn message(&self, line: &str) -> String {
-        let Some(rest) = self.find(line.as_bytes()).and_then(|found| line.get(found.end..)) else {
+        let Some(rest) = self.after_time(line) else {
             return line.to_owned();
         };
         if let Some(text) = message::after_timestamp(rest.as_bytes()).filter(|text| crash::headline(text).is_some()) {
@@ -197,7 +216,7 @@ impl Layout {
             }
             return Some(parsed);
         }
-        let rest = line.get(self.find(line.as_bytes())?.end..)?;
+        let rest = self.after_time(line)?;
         let body = rest.trim_start_matches([' ', ']', ')', '"', ':', '\t', '-', '|', '>']);
         let parsed = Parsed {
             body: line.len() - body.len()..line.len(),

@@ -49,7 +49,7 @@ impl Format {
 
     pub(super) fn is_partial(&self, line: &[u8]) -> bool {
         if let Family::Csv(columns) = &self.0.family {
-            return super::csv::cells(line, columns.delimiter).any(|cell| cell.is_open);
+            return columns.is_partial(line);
         }
         self.fragment(line).is_some_and(|fragment| fragment.is_partial)
     }

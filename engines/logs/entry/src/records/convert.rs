@@ -78,6 +78,7 @@ fn flatten(record: &mut Object, layout: &RecordLayout) {
     if layout.encoding == ValueEncoding::Pairs {
         otlp::simplify_members(record);
     }
+    otlp::name_labels(record);
     for path in &layout.drop {
         record.take(path);
     }

@@ -1,5 +1,6 @@
-//! Removes the type tags of OpenTelemetry's JSON encoding.
+//! Turns lists of names and values into objects, and removes the type tags of OpenTelemetry's JSON encoding.
 
+use std::collections::HashSet;
 use std::ops::Deref;
 
 use super::catalog::{CATALOG, is_listed, is_named};
@@ -20,6 +21,20 @@ pub(super) fn from_pairs(items: impl Iterator<Item = impl Deref<Target = Json>>)
         Some((name.to_owned(), value))
     }
     items.map(|pair| member(&pair)).collect::<Option<_>>().map(Object)
+}
+
+/// Turns each member that is a list of distinct names with their values into an object.
+pub(super) fn name_labels(record: &mut Object) {
+    let is_pair = |item: &Json| item.as_object().is_some_and(|pair| pair.0.len() == 2);
+    for (_, value) in &mut record.0 {
+        if let Json::Array(items) = value
+            && items.first().is_some_and(is_pair)
+            && let Some(labels) = from_pairs(items.iter())
+            && HashSet::<_>::from_iter(labels.0.iter().map(|(name, _)| name)).len() == items.len()
+        {
+            *value = Json::Object(labels);
+        }
+    }
 }
 
 /// Replaces each `AnyValue` by its value, and each list of `KeyValue` by an object.

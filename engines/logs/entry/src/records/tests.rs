@@ -241,3 +241,13 @@ proptest! {
         convert(text.as_bytes());
     }
 }
+
+#[test]
+fn a_list_of_distinct_names_and_values_gives_fields() {
+    let export = r#"[{"time":"2027-01-02T10:00:00Z","message":"paid",
+        "labels":[{"name":"level","value":"warn"},{"name":"app","value":"shop"}],
+        "tries":[{"name":"a","value":1},{"name":"a","value":2}]}]"#;
+    let record: serde_json::Value = serde_json::from_str(&convert(export.as_bytes()).0).unwrap();
+    assert_eq!([&record["labels"]["app"], &record["level"]], ["shop", "warn"]);
+    assert_eq!(record["tries"][1]["value"], 2);
+}

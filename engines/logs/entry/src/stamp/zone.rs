@@ -4,16 +4,19 @@ use jiff::tz::TimeZone;
 
 use super::{at, digits};
 
-/// Abbreviations with their usual offsets in minutes. Those that are also ordinary words, such as CAT, are left out.
+/// Abbreviations with their usual offsets in minutes.
 #[rustfmt::skip]
-const ABBREVIATIONS: [(&str, i16); 38] = [
+const ABBREVIATIONS: [(&str, i16); 46] = [
     ("WET", 0), ("WEST", 60), ("BST", 60), ("CET", 60), ("CEST", 120), ("MEZ", 60), ("MESZ", 120),
     ("EET", 120), ("EEST", 180), ("SAST", 120), ("IDT", 180), ("MSK", 180), ("PKT", 300), ("IST", 330),
     ("WIB", 420), ("HKT", 480), ("SGT", 480), ("AWST", 480), ("JST", 540), ("KST", 540), ("ACST", 570),
     ("ACDT", 630), ("AEST", 600), ("AEDT", 660), ("NZST", 720), ("NZDT", 780), ("BRT", -180), ("EST", -300),
     ("EDT", -240), ("CST", -360), ("CDT", -300), ("MST", -420), ("MDT", -360), ("PST", -480), ("PDT", -420),
-    ("AKST", -540), ("AKDT", -480), ("HST", -600),
+    ("AKST", -540), ("AKDT", -480), ("HST", -600), ("WAT", 60), ("CAT", 120), ("EAT", 180), ("WIT", 540), ("AST", -240),
+    ("ADT", -180), ("NST", -210), ("NDT", -150),
 ];
+/// The abbreviations that are also words. One is a zone only at the end of a field, or before a pid in brackets.
+const WORDS: [&[u8]; 6] = [b"WAT", b"CAT", b"EAT", b"WIT", b"AST", b"ADT"];
 /// The areas of the tz database.
 const AREAS: [&str; 9] = [
     "Africa/",
@@ -83,6 +86,13 @@ fn offset(b: &[u8], i: usize) -> Option<(i32, usize, bool)> {
     (hours <= 18 && minutes.unwrap_or(0) <= 59).then_some((sign * seconds as i32, end, minutes.is_some()))
 }
 
+fn ends_field(rest: &[u8]) -> bool {
+    matches!(
+        rest,
+        [] | [b',' | b'"' | b']' | b'\t', ..] | [b' ', b'[', b'0'..=b'9', ..]
+    )
+}
+
 /// Parses `Z`, `UTC`, `GMT+1` or an abbreviation.
 #[inline]
 fn letters(b: &[u8], i: usize) -> Option<(Zone, usize)> {
@@ -97,6 +107,7 @@ fn letters(b: &[u8], i: usize) -> Option<(Zone, usize)> {
         b"UTC" | b"GMT" => {
             Some(offset(b, end).map_or((Zone::Offset(0), end), |(seconds, end, _)| (Zone::Offset(seconds), end)))
         }
+        name if WORDS.contains(&name) && !ends_field(&rest[count..]) => None,
         name @ ([_, _, b'T' | b'K' | b'Z' | b'B'] | [_, _, _, b'T' | b'Z']) => {
             Some((Zone::Abbreviated(Abbreviation::find(name)?), end))
         }

@@ -91,3 +91,27 @@ fn words_may_precede_the_time_of_a_header() {
         );
     }
 }
+
+#[test]
+fn pairs_may_precede_the_header() {
+    let log = Log::new(
+        "2027-01-02T10:00:01Z proxy [info] waiting\n2027-01-02T10:00:02Z proxy [info] waiting\n\
+         reason=\"gave up\" tries=3 2027-01-02T10:00:03Z proxy [error]\n2027-01-02T10:00:04Z proxy [info] started\n",
+    );
+    assert_eq!(log.levels(), ["info", "info", "error", "info"]);
+    assert_eq!(log.times()[2], "2027-01-02T10:00:03Z");
+    assert_eq!(log.lines("tries:3").len(), 1);
+}
+
+#[test]
+fn a_zone_that_is_also_a_word_must_end_its_field() {
+    let times = |rest: &str| Log::new(format!("2027-01-02 10:00:00 {rest}\n")).times();
+    assert_eq!(times("EAT [41] LOG:  ready"), ["2027-01-02T07:00:00Z"]);
+    assert_eq!(times("CAT is asleep"), ["2027-01-02T10:00:00Z"]);
+    for zone in ["EAT", "WITA"] {
+        let log = Log::new(format!(
+            "2027-01-02 10:00:00 {zone},,,41,,a.b,1,,,,0,ERROR,00000,\"no\",,,,,,,,,\"\"\n"
+        ));
+        assert_eq!(log.levels(), ["error"], "{zone}");
+    }
+}

@@ -160,3 +160,28 @@ fn markdown_fence_is_no_entry() {
     let log = Log::new("```csv\ntime,level,msg\n2027-01-02T10:00:00Z,warn,slow\n```\n");
     assert_eq!((log.levels(), log.problems()), (vec!["warn"], String::new()));
 }
+
+#[test]
+fn quotes_that_are_not_doubled_stay_in_their_cell() {
+    let messages = [
+        "started",
+        "payload: {\n  \"name\": \"\",\n  \"size\": \"36, 42\"\n}\n",
+        r#"sent {"a":"b","c":"d"}"#,
+    ];
+    for columns in [["message", "kind", "time"], ["time", "kind", "message"]] {
+        let header = format!("\"{}\"\n", columns.join("\",\""));
+        let row = |message| {
+            let row = header.replace("time", "2027-01-02T10:00:00Z").replace("kind", "Log");
+            row.replace("message", message)
+        };
+        let log = Log::new(header.clone() + &messages.map(row).concat().repeat(4));
+        let mut expected = messages.map(|message| format!("4|Log|{message}"));
+        expected.sort();
+        let groups = log.sql("select count(*), kind, body from log group by 2, 3 order by 3");
+        assert_eq!(
+            (groups, log.problems()),
+            (expected.into(), String::new()),
+            "{columns:?}"
+        );
+    }
+}
