@@ -139,6 +139,7 @@ def check_binary_keys():
     assert [redis(server, "get", key).stdout for key in (listed, r"App\notes")] == ["java\n", "php\n"]
     for selection in [r"\xac\xed*"], ["--prefix", r"\xac\xed"], ["--prefix", r"App\n"]:
         assert read(server, "scan", *selection, "--count-only") == {"count": 1}, selection
+    assert read(server, "scan", r"*[\x09-\x0e]*", "--count-only") == {"count": 2}
     assert "two keys are listed" in redis(server, "delete", r"a\nb", "-y", status=2).stderr
     redis(server, "put", r"App\tags", "new", "-y")
     assert server.cli("get", r"App\tags") == "new"

@@ -9,7 +9,9 @@ pub(crate) fn parse_glob(text: &str) -> Vec<u8> {
     while let Some(first) = rest.first() {
         let escape = parse_escape(rest);
         match escape {
-            Some((byte, _)) => glob.extend([b'\\', byte]),
+            // An escaped byte cannot start a range, so only those with a meaning are escaped.
+            Some((byte, _)) if br"*?[]^-\".contains(&byte) => glob.extend([b'\\', byte]),
+            Some((byte, _)) => glob.push(byte),
             None => glob.push(*first),
         }
         rest = &rest[escape.map_or(1, |(_, length)| length)..];
@@ -33,7 +35,8 @@ mod tests {
 
     #[test]
     fn an_escaped_byte_in_a_glob_is_no_wildcard() {
-        assert_eq!(parse_glob(r"\xac\x2a*"), b"\\\xac\\**");
+        assert_eq!(parse_glob(r"\xac\x2a*"), b"\xac\\**");
+        assert_eq!(parse_glob(r"*[\x00-\x1f]*"), b"*[\x00-\x1f]*");
         assert_eq!(parse_glob(r"App\\notes\*?"), br"App\\notes\*?");
     }
 

@@ -142,7 +142,8 @@ impl Invocation<'_> {
     fn find_key(&self, db: u32, args: &KeyArgs) -> Result<Vec<u8>, Failure> {
         let literal = args.decode(&args.key)?;
         let binary = parse_key(&args.key);
-        if args.hex || binary == literal || key_text(&binary).as_bytes() == binary {
+        let is_listed_with_escapes = key_text(&binary).as_bytes() != binary;
+        if args.hex || binary == literal || !is_listed_with_escapes {
             return Ok(literal);
         }
         let exists = |key: &[u8]| match self.client.value(db, key, 0, 0) {
