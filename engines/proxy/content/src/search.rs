@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use crate::{Body, Kind, Limits, Rules, decode, form, show, text};
 
-/// Filters keep the text of each stored body, so a small body from any client must not become megabytes. JSON and
-/// HTML rarely shrink to less than a twentieth.
+/// A filter decodes every stored body, so the work must stay in proportion to what a client has sent. JSON and HTML
+/// rarely shrink to less than a twentieth.
 const MAX_EXPANSION: usize = 32;
 /// The number of decoded bytes that are searched however well they were compressed.
 const MIN_SEARCHED_BYTES: usize = 64 << 10;

@@ -12,6 +12,8 @@ use qd_core::filter::FieldType;
 use qd_core::{Bytes, Fields, Record, Schema, Severity, SourceId, Timestamp, ValueRef};
 use qd_proxy_policy::{Class, GrpcCode};
 
+use crate::body_text::BodyText;
+
 /// The fields that flows and access records have, for checking and completing filters.
 pub fn schema() -> Schema {
     Schema::records()
@@ -192,8 +194,8 @@ pub struct Texts {
     response: OnceLock<String>,
     url: OnceLock<String>,
     src: OnceLock<String>,
-    request_body: OnceLock<String>,
-    response_body: OnceLock<String>,
+    request_body: BodyText,
+    response_body: BodyText,
 }
 
 impl Texts {
@@ -236,8 +238,8 @@ impl Flow {
             .get_or_init(|| format!("{}://{}{}", self.scheme, self.host, self.path))
     }
 
-    fn body<'a>(&self, side: BodySide, text: &'a OnceLock<String>) -> &'a str {
-        text.get_or_init(|| self.searched_body(side))
+    fn body<'a>(&self, side: BodySide, text: &'a BodyText) -> &'a str {
+        text.get(|| self.searched_body(side))
     }
 
     /// The line of the access log. Its fields are those of [`schema`]; headers named in `headers` come as `header.NAME`.
@@ -360,12 +362,13 @@ impl Fields for Flow {
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        let decoded = |side| move || self.searched_body(side);
         found(self.url())
             || found(&self.method)
             || found(self.texts.request.get_or_init(|| self.request.lines()))
             || found(self.texts.response.get_or_init(|| self.response.lines()))
-            || found(self.body(BodySide::Request, &self.texts.request_body))
-            || found(self.body(BodySide::Response, &self.texts.response_body))
+            || self.texts.request_body.search(decoded(BodySide::Request), found)
+            || self.texts.response_body.search(decoded(BodySide::Response), found)
     }
 }
 

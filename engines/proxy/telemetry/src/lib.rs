@@ -5,6 +5,7 @@
 //! mitmproxy's syntax ([`tilde`]). [`export`] redacts it.
 
 mod body;
+mod body_text;
 mod compat;
 pub mod export;
 pub mod flow;
