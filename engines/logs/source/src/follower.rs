@@ -149,7 +149,10 @@ impl Read for FileFollower {
         while !buffer.is_empty() {
             let count = match self.next_event(buffer)? {
                 FileEvent::Data(count) => count,
-                FileEvent::Hole | FileEvent::Restart if self.is_in_line => { self.line_feed }.read(buffer)?,
+                FileEvent::Hole | FileEvent::Restart if self.is_in_line => {
+                    let mut line_feed = self.line_feed;
+                    line_feed.read(buffer)?
+                }
                 FileEvent::Hole | FileEvent::Restart => continue,
                 FileEvent::End => break,
             };

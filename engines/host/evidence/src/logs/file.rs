@@ -21,6 +21,8 @@ const LAST_LINES_BYTES: usize = 1500;
 /// A file that has not changed for this long is not read until it does.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const PAST_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause before a log that did not decode is tried again. Its encoding may have been set by then.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct FollowedFile {
@@ -37,6 +39,7 @@ struct ReadState {
     follower: Follower,
     /// Whether the last read found text that is not in the log's encoding.
     is_undecodable: bool,
+    tried_at: Timestamp,
     sampled_at: Timestamp,
     trimmed_at: Timestamp,
     compared_at: Timestamp,
@@ -106,9 +109,11 @@ impl FollowedFile {
         if length == 0 || is_idle {
             state.follower.seek(length);
         }
-        if state.follower.offset() == Some(length) {
+        if state.follower.offset() == Some(length) || state.is_undecodable && now.since(state.tried_at) < RETRY_INTERVAL
+        {
             return;
         }
+        state.tried_at = now;
         let opened = OpenLog::open(&self.log.path);
         self.is_denied = (opened.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
         let Ok(file) = opened else { return };
@@ -162,7 +167,7 @@ impl ReadState {
         let read = self.follower.read(file, MAX_READ);
         self.is_undecodable = (read.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData);
         let Ok(addition) = read else {
-            return 0;
+            return if self.is_undecodable { MAX_READ } else { 0 };
         };
         if addition.weight > 1.0 {
             self.sampled_at = now;

@@ -84,26 +84,25 @@ impl Collector for LogCollector {
             FollowedFile::is_trimmed,
             "Some logs have too many different errors to count them all",
         );
-        report(
-            FollowedFile::is_undecodable,
-            "Some logs are not read until you set their `encoding`",
-        );
         self.tick += 1;
         logs
     }
 
     fn gaps(&self) -> Vec<Coverage> {
-        let denied = list(
-            self.files
-                .values()
-                .filter(|file| file.is_denied)
-                .map(|file| file.log.label.clone()),
-        );
+        let labels = |has_gap: fn(&FollowedFile) -> bool| {
+            let files = self.files.values().filter(|file| has_gap(file));
+            list(files.map(|file| file.log.label.clone()))
+        };
+        let (denied, undecodable) = (labels(|file| file.is_denied), labels(FollowedFile::is_undecodable));
+        let undecodable = (!undecodable.is_empty()).then(|| {
+            Coverage::partial(AREA, text!("Some logs are not in UTF-8: {}", undecodable))
+                .with_remedy(text!("set their `encoding`"))
+        });
         let denied = (!denied.is_empty()).then(|| {
             Coverage::hidden(AREA, text!("Some logs are unreadable: {}", denied))
                 .with_remedy(qd_root::remedy(qd_root::Capability::DacOverride))
         });
-        [self.finder.gap(), self.journal.gap(), denied]
+        [self.finder.gap(), self.journal.gap(), denied, undecodable]
             .into_iter()
             .flatten()
             .collect()
