@@ -141,7 +141,7 @@ fn each_host_looks_up_a_service_with_its_rotated_files() {
     let expected = vec![json!(["ERROR morning"]), json!(["ERROR night"])];
     assert_eq!((status, bodies), (0, expected), "{output:?}");
     for (host, name, text) in [
-        ("web1", "absent-one", "no service with a log"),
+        ("web1", "absent-one", "`absent-one` not found"),
         ("plain", &name, "without the collector"),
     ] {
         let output = read(host, name);

@@ -359,6 +359,10 @@ fn a_name_leads_to_one_service_or_to_the_candidates() {
             .contains("one of program/cart, program/shop")
     );
     assert!(house.fails(&["logs", "carts"], 1).contains("services are cart, shop"));
+    for (word, hint) in [("level:error", "needs --filter"), ("pod/web", "qd kube logs pod/web")] {
+        assert!(house.fails(&["logs", "query", "shop", word], 1).contains(hint));
+        assert!(house.fails(&["logs", "shop", word], 2).contains(hint));
+    }
     assert!(
         house
             .fails(&["logs", "x\x1b]0;T\x07"], 1)

@@ -1,12 +1,11 @@
 //! Offers the units and programs of this machine, with their logs, to the log pane and `qd logs`.
 
-use qd_diagnosis::EntityKind;
 use qd_pane::{
     choice::test_root,
     service::SessionService,
-    service_logs::{SecretReader, Service, ServiceCatalog, ServiceFinder, ServiceKind, has_journal},
+    service_logs::{SecretReader, Service, ServiceCatalog, ServiceFinder, has_journal},
 };
-use qd_service_logs::{SearchScope, ServiceLogs, logs_by_service};
+use qd_service_logs::{SearchScope, logs_by_service};
 
 use crate::discovery::{is_listed, sample_with_units};
 
@@ -26,19 +25,6 @@ fn read_secrets() {
     qd_root::secrets::refresh();
 }
 
-fn to_service(found: ServiceLogs) -> Service {
-    let kind = match found.kind {
-        EntityKind::Unit => ServiceKind::Unit,
-        EntityKind::Container => ServiceKind::Container,
-        _ => ServiceKind::Program,
-    };
-    let mut service = Service::new(kind, &found.name, found.locations);
-    service.aliases = found.aliases;
-    service.is_restricted = found.is_restricted;
-    service.is_listed = found.is_listed;
-    service
-}
-
 fn find(catalog: &mut ServiceCatalog) {
     let includes = |pid: u32| is_listed(Some(pid));
     let mut scope = SearchScope::new(&includes);
@@ -46,5 +32,5 @@ fn find(catalog: &mut ServiceCatalog) {
     scope.has_journal = has_journal();
     scope.hidden_directory = |process| qd_host_discovery::inspect(process.id).ok()?.cwd;
     let found = logs_by_service(&sample_with_units(), &scope, &mut catalog.gaps);
-    catalog.services.extend(found.into_iter().map(to_service));
+    catalog.services.extend(found.into_iter().map(Service::from));
 }

@@ -4,6 +4,7 @@
 //! system, so none belongs on the session's thread.
 
 mod activity;
+mod catalog;
 #[cfg(feature = "find")]
 mod find;
 mod formats;
@@ -28,6 +29,10 @@ pub use crate::find::{
 };
 pub use crate::{
     activity::{EntrySummary, LogActivity, LogMonitor, Rate},
+    catalog::{
+        lookup::{LookupError, lookup},
+        system::add_system_logs,
+    },
     formats::{FormatsError, check_formats_file, formats_notice, set_formats_loader},
     journal::{
         JOURNAL,

@@ -38,13 +38,20 @@ fn intended_command(cli: &Cli, word: &str) -> Option<String> {
     (distance <= name.len() / 3).then(|| name.to_owned())
 }
 
-fn is_cluster_object(word: &str) -> bool {
-    word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/')
+/// Returns the message for a word that looks like a filter or an object of a cluster.
+fn misplaced(word: &str) -> Option<String> {
+    let is_cluster_object = word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/');
+    let shown = escape_line(word);
+    if word.contains([':', '=', ' ']) {
+        return Some(format!("`{shown}` not found: a filter needs --filter"));
+    }
+    is_cluster_object.then(|| format!("`{shown}` not found on this machine: for a cluster, run `qd kube logs {shown}`"))
 }
 
 fn failure(error: &LookupError) -> Failure {
     let message = escape_line(&error.to_string());
     match error {
+        LookupError::NotFound(word, ..) => Failure::failed(misplaced(word).unwrap_or(message)),
         LookupError::Ambiguous(..) => Failure::usage(message),
         _ => Failure::failed(message),
     }
@@ -67,10 +74,7 @@ pub(super) fn resolve_for_show(cli: &Cli, words: &[String], units: &[String]) ->
             "`{}` not found: -f follows a log here, and a filter needs --filter",
             escape_line(word)
         )),
-        LookupError::NotFound(word, ..) if is_cluster_object(word) => Failure::usage(format!(
-            "`{0}` not found on this machine: for a cluster, run `qd kube logs {0}`",
-            escape_line(word)
-        )),
+        LookupError::NotFound(word, ..) if let Some(message) = misplaced(word) => Failure::usage(message),
         _ => failure(&error),
     })
 }

@@ -2,20 +2,19 @@
 
 mod files;
 mod monitor;
-mod names;
 mod operands;
-mod system;
 
 pub(crate) use files::{add_rotations, remove_unreadable, without_repeats};
 pub(crate) use monitor::{Monitor, ServiceRow};
-pub(crate) use names::{LookupError, lookup};
 pub(crate) use operands::Operands;
 use qd_command::{Failure, ServiceLogLookup};
 use qd_pane::{
     Fronts,
-    service_logs::{LogReader, ServiceCatalog, ServiceFinder},
+    choice::system_path,
+    service_logs::{LogReader, ServiceCatalog, ServiceFinder, has_journal},
 };
-pub(crate) use qd_service_logs::JOURNAL;
+use qd_service_logs::add_system_logs;
+pub(crate) use qd_service_logs::{JOURNAL, LookupError, lookup};
 
 pub(crate) const LOOKUP: ServiceLogLookup = ServiceLogLookup::new(|fronts, name| {
     let service = lookup(&discover(fronts), name).map_err(Failure::usage)?;
@@ -28,7 +27,7 @@ pub(crate) fn discover(fronts: Fronts) -> ServiceCatalog {
     fronts
         .extensions::<ServiceFinder>()
         .for_each(|finder| (finder.find)(&mut catalog));
-    system::add_logs(&mut catalog);
+    add_system_logs(&mut catalog, &system_path("var/log"), has_journal());
     for service in &mut catalog.services {
         // A pane's option has one location per line, so a file's name could otherwise add another.
         service

@@ -4,61 +4,53 @@ use std::{cell::LazyCell, path::Path, time::Duration};
 
 use qd_host_sampler::{Sampler, SamplerConfig};
 use qd_logs_source::rotations;
-use qd_service_logs::{SearchScope, ServiceLogs, logs_by_service, system_logs};
+use qd_service_catalog::{Service, ServiceCatalog};
+use qd_service_logs::{SearchScope, add_system_logs, has_journal, logs_by_service, lookup};
 
 use super::JOURNAL;
 use crate::protocol::{LogQuery, LogSummary};
 
 /// The start of a location that names a service. Each host looks it up by itself.
 pub const SERVICE: &str = "service://";
+const CONTAINER: &str = "container://";
 /// The wait for the units and commands of processes, which the sampler reads in the background.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The services of this host, and the parts of it that could not be searched.
-struct HostServices {
-    services: Vec<ServiceLogs>,
-    gaps: Vec<String>,
+fn find_services() -> ServiceCatalog {
+    let mut sampler = Sampler::new(SamplerConfig::default());
+    sampler.ignore_events();
+    sampler.sample();
+    sampler.wait_for_workers(SAMPLE_TIMEOUT);
+    let mut catalog = ServiceCatalog::default();
+    let found = logs_by_service(&sampler.sample(), &SearchScope::new(&|_| true), &mut catalog.gaps);
+    catalog.services.extend(found.into_iter().map(Service::from));
+    add_system_logs(&mut catalog, Path::new("/var/log"), has_journal());
+    catalog
 }
 
-impl HostServices {
-    fn find() -> Self {
-        let mut sampler = Sampler::new(SamplerConfig::default());
-        sampler.ignore_events();
-        sampler.sample();
-        sampler.wait_for_workers(SAMPLE_TIMEOUT);
-        let mut gaps = Vec::new();
-        let mut services = logs_by_service(&sampler.sample(), &SearchScope::new(&|_| true), &mut gaps);
-        services.retain(|service| !service.locations.is_empty());
-        Self { services, gaps }
+/// Returns the paths and journals of a service, and reports the logs that cannot be read.
+fn locations(catalog: &ServiceCatalog, name: &str, omissions: &mut Vec<String>) -> Vec<String> {
+    let found = lookup(catalog, name).inspect_err(|error| omissions.push(error.to_string()));
+    let mut locations = found.map(|service| service.locations).unwrap_or_default();
+    for container in locations.extract_if(.., |location| location.starts_with(CONTAINER)) {
+        omissions.push(format!(
+            "cannot read {container}: the logs of containers are unsupported"
+        ));
     }
-
-    /// Returns the logs of the services with this name, or else of those with such an alias.
-    fn locations(&self, name: &str) -> Vec<String> {
-        let mut named = Vec::from_iter(self.services.iter().filter(|service| service.name == name));
-        if named.is_empty() {
-            let has_alias = |service: &&ServiceLogs| service.aliases.iter().any(|alias| alias == name);
-            named.extend(self.services.iter().filter(has_alias));
-        }
-        let mut locations = Vec::from_iter(named.into_iter().flat_map(|service| service.locations.clone()));
-        // A service that has stopped, or whose open files are hidden from this user, is found by its usual place.
-        if !locations.iter().any(|location| location.starts_with('/')) {
-            let usual = system_logs(Path::new("/var/log")).unwrap_or_default().into_iter();
-            locations.extend(usual.filter(|log| log.name == name).flat_map(|log| log.paths));
-        }
-        locations
-    }
+    locations
 }
 
-/// Returns the query with paths and journals for its services. A name without a log stays, and is reported when the
-/// sources are opened: a query without paths would read the usual logs.
+/// Returns the query with paths and journals for its services. A name without a log stays, since a query without paths
+/// would read the usual logs.
 pub(super) fn resolve(query: &LogQuery, has_start: bool, summary: &mut LogSummary) -> LogQuery {
-    let host = LazyCell::new(HostServices::find);
+    let catalog = LazyCell::new(find_services);
     // Without a start, following shows only the last few entries.
     let reads_rotations = has_start || !query.follows;
     let mut resolved = query.clone();
     resolved.paths.clear();
     for path in &query.paths {
-        let locations = path.strip_prefix(SERVICE).map(|name| host.locations(name));
+        let name = path.strip_prefix(SERVICE);
+        let locations = name.map(|name| locations(&catalog, name, &mut summary.omissions));
         let Some(locations) = locations.filter(|locations| !locations.is_empty()) else {
             resolved.paths.push(path.clone());
             continue;
@@ -73,8 +65,7 @@ pub(super) fn resolve(query: &LogQuery, has_start: bool, summary: &mut LogSummar
             }
         }
     }
-    summary
-        .warnings
-        .extend(LazyCell::get(&host).iter().flat_map(|host| host.gaps.clone()));
+    let gaps = LazyCell::get(&catalog).into_iter().flat_map(|catalog| &catalog.gaps);
+    summary.warnings.extend(gaps.cloned());
     resolved
 }

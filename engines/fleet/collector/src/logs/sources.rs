@@ -173,10 +173,8 @@ impl Sources {
                 sources.units.push(unit.to_owned());
                 continue;
             }
-            if let Some(name) = text.strip_prefix(SERVICE) {
-                summary.omissions.push(format!(
-                    "cannot read the logs of {name}: no service with a log has this name"
-                ));
+            // The look-up has reported why this service has no log.
+            if text.starts_with(SERVICE) {
                 continue;
             }
             let home = text.strip_prefix("~/").zip(std::env::home_dir());

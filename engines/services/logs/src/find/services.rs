@@ -11,6 +11,7 @@ use qd_catalog::{Catalog, Role};
 use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::{Process, Sample, short_container_id};
 use qd_inspect::{ProcessDir, files::join};
+use qd_service_catalog::ServiceKind;
 use qd_services::{Service, ServiceFinder, Services, display_name, select};
 
 use super::{
@@ -40,6 +41,21 @@ pub struct ServiceLogs {
     pub is_restricted: bool,
     /// Whether a list should have it, since it has or may have a current log.
     pub is_listed: bool,
+}
+
+impl From<ServiceLogs> for qd_service_catalog::Service {
+    fn from(found: ServiceLogs) -> Self {
+        let kind = match found.kind {
+            EntityKind::Unit => ServiceKind::Unit,
+            EntityKind::Container => ServiceKind::Container,
+            _ => ServiceKind::Program,
+        };
+        let mut service = Self::new(kind, &found.name, found.locations);
+        service.aliases = found.aliases;
+        service.is_restricted = found.is_restricted;
+        service.is_listed = found.is_listed;
+        service
+    }
 }
 
 /// The part of the machine that [`logs_by_service`] searches.

@@ -2,19 +2,22 @@
 
 use std::{fmt, io};
 
-use qd_pane::service_logs::{Service, ServiceCatalog, ServiceKind, has_journal};
-use qd_service_logs::{JOURNAL, describe_error, query_journal};
+use qd_service_catalog::{Service, ServiceCatalog, ServiceKind};
+
+use crate::{JOURNAL, describe_error, query_journal};
 
 const MAX_CANDIDATES: usize = 8;
 
 /// The reason why a name does not lead to a log. Each variant has the name first.
 #[derive(Debug, Clone)]
-pub(crate) enum LookupError {
+pub enum LookupError {
     /// With the qualified names of the matches.
     Ambiguous(String, Vec<String>),
     /// With the most similar names, and the parts of the machine that were not searched.
     NotFound(String, Vec<String>, Vec<String>),
+    /// The service's open files are hidden from this user.
     Restricted(String),
+    /// The service has neither a file nor a journal.
     NoLog(String),
 }
 
@@ -69,16 +72,17 @@ fn find_unit(name: &str) -> Option<Service> {
         let last = query_journal(&["--lines=1", &format!("--unit={name}")], usize::MAX);
         last.is_ok_and(|record| record.starts_with(b"{"))
     };
-    (is_valid && has_journal() && has_entry())
-        .then(|| Service::new(ServiceKind::Unit, name, vec![format!("{JOURNAL}{name}")]))
+    (is_valid && has_entry()).then(|| Service::new(ServiceKind::Unit, name, vec![format!("{JOURNAL}{name}")]))
 }
 
 /// Returns the one service with a name, which may be qualified as in `unit/nginx`.
-pub(crate) fn lookup(catalog: &ServiceCatalog, name: &str) -> Result<Service, LookupError> {
+pub fn lookup(catalog: &ServiceCatalog, name: &str) -> Result<Service, LookupError> {
     let all = || catalog.services.iter();
     let best = all().filter_map(|service| rank(service, name)).min();
     let matches = Vec::from_iter(all().filter(|service| best.is_some() && rank(service, name) == best));
+    let has_journal = || all().any(|service| service.locations.iter().any(|location| location == JOURNAL));
     if matches.iter().all(|service| service.locations.is_empty())
+        && has_journal()
         && let Some(stopped) = find_unit(name.strip_prefix("unit/").unwrap_or(name))
     {
         return Ok(stopped);

@@ -1,20 +1,18 @@
 //! Adds the journal and the logs in /var/log to the services.
 
-use std::{collections::HashSet, io};
+use std::{collections::HashSet, io, path::Path};
 
-use qd_pane::{
-    choice::system_path,
-    service_logs::{Service, ServiceCatalog, ServiceKind, has_journal},
-};
-use qd_service_logs::{JOURNAL, describe_error, system_logs};
+use qd_service_catalog::{Service, ServiceCatalog, ServiceKind};
 
-pub(super) fn add_logs(catalog: &mut ServiceCatalog) {
-    if has_journal() {
+use crate::{JOURNAL, describe_error, system_logs};
+
+/// Adds the journal, if there is one, and the logs in `directory`. Call it after all services have been added.
+pub fn add_system_logs(catalog: &mut ServiceCatalog, directory: &Path, has_journal: bool) {
+    if has_journal {
         let journal = Service::new(ServiceKind::System, "journal", vec![JOURNAL.to_owned()]);
         catalog.services.push(journal);
     }
-    let directory = system_path("var/log");
-    let logs = system_logs(&directory).unwrap_or_else(|error| {
+    let logs = system_logs(directory).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             let gap = format!("cannot list {}: {}", directory.display(), describe_error(&error));
             catalog.gaps.push(gap);
