@@ -85,8 +85,18 @@ fn is_name(name: &str) -> bool {
 }
 
 fn is_usual_name(name: &str) -> bool {
-    let last = name.rsplit(['_', '-', '.', '@', ' ']).next().unwrap_or(name).as_bytes();
+    let last = last_word(name);
     is_one_of(last, USUAL_NAMES) || is_one_of(last, MESSAGE_NAMES)
+}
+
+fn last_word(name: &str) -> &[u8] {
+    name.rsplit(['_', '-', '.', '@', ' ']).next().unwrap_or(name).as_bytes()
+}
+
+fn is_secret_cell(column: &Column, value: &[u8]) -> bool {
+    // A dash stands for no value, and more of them for the rule below a header.
+    let is_filler = value.iter().all(|byte| *byte == b'-' || is_blank(*byte));
+    !is_filler && is_secret_field(&column.name, value)
 }
 
 impl Table {
@@ -170,13 +180,45 @@ impl Table {
             let (cells, next) = split_row(within, row, self.separator);
             let content = within.get(&(row..line.end.min(within.0.len()))).trim_ascii_end();
             let is_directive = content.starts_with(b"#") && self.header.starts_with(b"#");
-            let is_header = content.ends_with(self.header.trim_ascii_end()) && content.len() <= self.header.len() + 3;
-            if !is_header && !is_directive {
+            if !self.is_header(content) && !is_directive {
                 self.find_in_row(text, row, cells, &mut found);
             }
             start = next.max(line.end + 1);
         }
+        if let Some(message) = self.quoted_message_column() {
+            text.lines(0)
+                .for_each(|line| self.find_from_end(text, line, message, &mut found));
+        }
         crate::merge(found)
+    }
+
+    /// Returns the column of the message if the header is quoted. Some writers of such tables do not double the quotes
+    /// in a message, so the cells after it must be counted from the end.
+    fn quoted_message_column(&self) -> Option<usize> {
+        let is_message = |column: &Column| is_one_of(last_word(&column.name), MESSAGE_NAMES);
+        let is_quoted = self.header.starts_with(b"\"");
+        self.columns.iter().position(is_message).filter(|_| is_quoted)
+    }
+
+    /// Finds the secrets after the column `message` in a line that ends a row of quoted cells.
+    fn find_from_end(&self, text: Text<'_>, line: Span, message: usize, found: &mut Vec<Span>) {
+        let content = text.get(&line).trim_ascii_end();
+        let Some(mut rest) = content.strip_suffix(b"\"").filter(|_| !self.is_header(content)) else {
+            return;
+        };
+        let separator = [b'"', self.separator, b'"'];
+        for column in self.columns[message + 1..].iter().rev() {
+            let Some(end) = memchr::memmem::rfind(rest, &separator) else {
+                return;
+            };
+            let cell = line.start + end + separator.len()..line.start + rest.len();
+            found.extend(is_secret_cell(column, text.get(&cell)).then_some(cell));
+            rest = &rest[..end];
+        }
+    }
+
+    fn is_header(&self, line: &[u8]) -> bool {
+        line.ends_with(self.header.trim_ascii_end()) && line.len() <= self.header.len() + 3
     }
 
     fn find_in_row(&self, text: Text<'_>, start: usize, mut cells: Vec<Span>, found: &mut Vec<Span>) {
@@ -195,7 +237,15 @@ impl Table {
             cells.len().saturating_sub(self.columns.len())
         };
         let is_aligned = self.separator == b' ' && self.header.windows(2).any(|pair| pair == b"  ");
-        for (index, column) in self.columns.iter().enumerate() {
+        // After a message whose quotes split it, `find_from_end` finds the right cells.
+        let ends_quoted = cells.last().is_some_and(|cell| text.at(cell.end) == b'"');
+        let is_unclosed = |cell: &Span| text.at(cell.start) == b'"' && text.at(cell.end) != b'"';
+        let is_split = |column: &usize| ends_quoted && cells.get(*column).is_some_and(is_unclosed);
+        let split_message = self.quoted_message_column().filter(is_split);
+        for (index, column) in self.columns[..split_message.unwrap_or(self.columns.len())]
+            .iter()
+            .enumerate()
+        {
             let below_name = cells
                 .iter()
                 .find(|cell| is_aligned && cell.start == start + column.offset);
@@ -206,9 +256,7 @@ impl Table {
             else {
                 continue;
             };
-            // A dash stands for no value, and more of them for the rule below a header.
-            let is_filler = text.get(&cell).iter().all(|byte| *byte == b'-' || is_blank(*byte));
-            if !is_filler && is_secret_field(&column.name, text.get(&cell)) {
+            if is_secret_cell(column, text.get(&cell)) {
                 found.push(cell);
             }
         }
@@ -258,6 +306,8 @@ mod tests {
             "Logins of today\n\nUser Name;Pass Word;API Token\nann;x;«plum»\n",
             "user,note,password\nann,\"a, b\nc\",\"«pl,\"\"um»\"\nbob,,\n",
             "error,password\nnone,«plum»\n",
+            "\"message\",\"level\",\"password\"\n\"sent {\"a\":\"b\",\"c\":\"d\"}\",\"error\",\"«plum»\"\n",
+            "\"time\",\"message\",\"user\",\"password\"\n\"1\",\"a\nb \"c\"\nd\",\"ann\",\"«plum»\"\n",
             "ERROR|TOKEN\nnone|«plum»\n",
             "user|password|ERROR\nann|«plum»|none\n",
             "INFO|auth|started\npassword,user\n«plum»,ann\n",
