@@ -122,6 +122,13 @@ pub(crate) fn php_position(text: &str) -> Option<Frame> {
     split_php_position(&format!(" {text}")).map(|(_, frame)| frame)
 }
 
+/// Parses the text after PHP's `Uncaught`, which starts with a type. Some built-in types are in lower case.
+fn parse_uncaught(text: &str) -> Throwable {
+    let (name, rest) = split_name(text);
+    rest.strip_prefix(": ")
+        .map_or_else(|| parse_known(text), |message| Throwable::new(name, message))
+}
+
 /// Parses the forms in which PHP and Monolog print an exception. The frame is the place at which it was thrown.
 pub(crate) fn parse_php(text: &str) -> Option<(Throwable, Option<Frame>)> {
     let (described, frame) = split_php_position(text).map_or((text, None), |(text, frame)| (text, Some(frame)));
@@ -135,12 +142,7 @@ pub(crate) fn parse_php(text: &str) -> Option<(Throwable, Option<Frame>)> {
         Throwable::new(kind, rest.trim_start_matches(" with message ").trim_matches('\''))
     } else if let Some((_, rest)) = described.split_once("Fatal error: ") {
         let uncaught = rest.trim_start().strip_prefix("Uncaught ");
-        // The word says that a type follows, and some of PHP's own are in lower case.
-        let typed = |text: &str| match split_name(text) {
-            (name, rest) if let Some(message) = rest.strip_prefix(": ") => Throwable::new(name, message),
-            _ => parse_known(text),
-        };
-        let link = uncaught.map(typed);
+        let link = uncaught.map(parse_uncaught);
         link.or_else(|| frame.is_some().then(|| Throwable::new("Fatal error", rest)))?
     } else if let Some((_, message)) = described.split_once("Parse error: ").filter(|_| frame.is_some()) {
         Throwable::new("Parse error", message)

@@ -1,4 +1,4 @@
-//! Keeps the decoded text of bodies for the next filter, within a limit for the whole process.
+//! Caches the decoded text of bodies for the next filter, within a limit for the whole process.
 
 use std::sync::{
     OnceLock,
@@ -6,30 +6,30 @@ use std::sync::{
 };
 
 /// A store of flows counts only the captured bytes, and a compressed body grows many times.
-const MAX_KEPT_BYTES: usize = 32 << 20;
+const MAX_CACHED_BYTES: usize = 32 << 20;
 
-static KEPT_BYTES: AtomicUsize = AtomicUsize::new(0);
+static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// A text whose length is counted in [`KEPT_BYTES`].
+/// A text whose length is counted in [`CACHED_BYTES`].
 #[derive(Debug)]
-struct Counted(Box<str>);
+struct CachedText(Box<str>);
 
-impl Counted {
+impl CachedText {
     fn new(text: String) -> Self {
-        KEPT_BYTES.fetch_add(text.len(), Relaxed);
+        CACHED_BYTES.fetch_add(text.len(), Relaxed);
         Self(text.into())
     }
 }
 
-impl Drop for Counted {
+impl Drop for CachedText {
     fn drop(&mut self) {
-        KEPT_BYTES.fetch_sub(self.0.len(), Relaxed);
+        CACHED_BYTES.fetch_sub(self.0.len(), Relaxed);
     }
 }
 
 /// The text of one body, which is decoded when a filter needs it. A clone starts empty.
 #[derive(Debug, Default)]
-pub(crate) struct BodyText(OnceLock<Counted>);
+pub(crate) struct BodyText(OnceLock<CachedText>);
 
 impl Clone for BodyText {
     fn clone(&self) -> Self {
@@ -38,14 +38,14 @@ impl Clone for BodyText {
 }
 
 impl BodyText {
-    /// Returns the text and keeps it in any case, since the value of a field is borrowed.
+    /// Returns the text and caches it in any case, since the value of a field is borrowed.
     pub(crate) fn get(&self, decode: impl FnOnce() -> String) -> &str {
-        &self.0.get_or_init(|| Counted::new(decode())).0
+        &self.0.get_or_init(|| CachedText::new(decode())).0
     }
 
-    /// Searches the text, and keeps it if there is room.
+    /// Searches the text, and caches it unless the limit is reached.
     pub(crate) fn search(&self, decode: impl FnOnce() -> String, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        self.search_within(MAX_KEPT_BYTES, decode, found)
+        self.search_within(MAX_CACHED_BYTES, decode, found)
     }
 
     fn search_within(
@@ -54,7 +54,7 @@ impl BodyText {
         decode: impl FnOnce() -> String,
         found: &mut dyn FnMut(&str) -> bool,
     ) -> bool {
-        if self.0.get().is_some() || KEPT_BYTES.load(Relaxed) < limit {
+        if self.0.get().is_some() || CACHED_BYTES.load(Relaxed) < limit {
             found(self.get(decode))
         } else {
             found(&decode())
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_beyond_the_limit_is_searched_but_not_kept() {
+    fn a_text_beyond_the_limit_is_searched_but_not_cached() {
         let text = BodyText::default();
         assert!(text.search_within(0, || "first".to_owned(), &mut |text| text == "first"));
         assert!(text.search_within(usize::MAX, || "second".to_owned(), &mut |text| text == "second"));

@@ -38,20 +38,19 @@ fn intended_command(cli: &Cli, word: &str) -> Option<String> {
     (distance <= name.len() / 3).then(|| name.to_owned())
 }
 
-/// Returns the message for a word that looks like a filter or an object of a cluster.
-fn misplaced(word: &str) -> Option<String> {
-    let is_cluster_object = word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/');
-    let shown = escape_line(word);
+/// Returns the hint for a word that looks like a filter or an object of a cluster.
+fn hint(word: &str) -> Option<String> {
     if word.contains([':', '=', ' ']) {
-        return Some(format!("`{shown}` not found: a filter needs --filter"));
+        return Some("a filter needs --filter".to_owned());
     }
-    is_cluster_object.then(|| format!("`{shown}` not found on this machine: for a cluster, run `qd kube logs {shown}`"))
+    let is_cluster_object = word.starts_with("pod/") || word.starts_with("deploy") && word.contains('/');
+    is_cluster_object.then(|| format!("for a cluster, run `qd kube logs {}`", escape_line(word)))
 }
 
 fn failure(error: &LookupError) -> Failure {
     let message = escape_line(&error.to_string());
     match error {
-        LookupError::NotFound(word, ..) => Failure::failed(misplaced(word).unwrap_or(message)),
+        LookupError::NotFound(word, ..) if let Some(hint) = hint(word) => Failure::failed(format!("{message}; {hint}")),
         LookupError::Ambiguous(..) => Failure::usage(message),
         _ => Failure::failed(message),
     }
@@ -74,7 +73,9 @@ pub(super) fn resolve_for_show(cli: &Cli, words: &[String], units: &[String]) ->
             "`{}` not found: -f follows a log here, and a filter needs --filter",
             escape_line(word)
         )),
-        LookupError::NotFound(word, ..) if let Some(message) = misplaced(word) => Failure::usage(message),
+        LookupError::NotFound(word, ..) if let Some(hint) = hint(word) => {
+            Failure::usage(format!("`{}` not found on this machine: {hint}", escape_line(word)))
+        }
         _ => failure(&error),
     })
 }

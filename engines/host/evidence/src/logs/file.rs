@@ -109,8 +109,8 @@ impl FollowedFile {
         if length == 0 || is_idle {
             state.follower.seek(length);
         }
-        if state.follower.offset() == Some(length) || state.is_undecodable && now.since(state.tried_at) < RETRY_INTERVAL
-        {
+        let awaits_retry = state.is_undecodable && now.since(state.tried_at) < RETRY_INTERVAL;
+        if state.follower.offset() == Some(length) || awaits_retry {
             return;
         }
         state.tried_at = now;
@@ -272,6 +272,13 @@ mod tests {
         assert!(!log.1.is_undecodable());
         log.append("E\0R\0R\0O\0R\0 \0n\0o\0\n\0");
         assert!(log.1.is_undecodable());
+        let is_read_after = |log: &mut Fixture, pause| {
+            let mut budget = MAX_READ;
+            log.1.read(log.2.after(pause), &mut budget);
+            budget < MAX_READ
+        };
+        assert!(!is_read_after(&mut log, Duration::from_secs(1)));
+        assert!(is_read_after(&mut log, RETRY_INTERVAL));
     }
 
     #[test]

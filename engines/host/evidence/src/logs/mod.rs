@@ -93,11 +93,12 @@ impl Collector for LogCollector {
             let files = self.files.values().filter(|file| has_gap(file));
             list(files.map(|file| file.log.label.clone()))
         };
-        let (denied, undecodable) = (labels(|file| file.is_denied), labels(FollowedFile::is_undecodable));
+        let undecodable = labels(FollowedFile::is_undecodable);
         let undecodable = (!undecodable.is_empty()).then(|| {
-            Coverage::partial(AREA, text!("Some logs are not in UTF-8: {}", undecodable))
+            Coverage::partial(AREA, text!("Some logs do not decode: {}", undecodable))
                 .with_remedy(text!("set their `encoding`"))
         });
+        let denied = labels(|file| file.is_denied);
         let denied = (!denied.is_empty()).then(|| {
             Coverage::hidden(AREA, text!("Some logs are unreadable: {}", denied))
                 .with_remedy(qd_root::remedy(qd_root::Capability::DacOverride))

@@ -2,7 +2,7 @@
 //!
 //! Only `","` separates their cells, and a quote at the end of a line closes only the last column.
 
-use memchr::{memchr, memmem};
+use memchr::{memchr_iter, memmem};
 
 use super::csv::{Cell, Cells};
 
@@ -21,16 +21,32 @@ pub(super) fn cells(line: &[u8], delimiter: u8, width: usize) -> Cells {
     }
     let is_closed = row.len() + 1 >= width && line[start..].ends_with(b"\"");
     row.push(cell(start..line.len() - usize::from(is_closed), !is_closed));
-    // Excess cells are the parts of one that has quotes itself, such as a JSON object.
-    let has_quote = |cell: &Cell| memchr(b'"', &line[cell.span.clone()]).is_some();
-    if row.len() > width
-        && let Some(first) = row[..width].iter().position(has_quote)
-    {
-        let last = first + row.len() - width;
-        row[last].span.start = row[first].span.start;
-        row.drain(first..last);
+    join_parts(line, row, width)
+}
+
+/// Joins the excess cells into which a text such as a JSON object was split. Its first part has an odd number of quotes.
+fn join_parts(line: &[u8], row: Cells, width: usize) -> Cells {
+    let (mut excess, mut is_in_text) = (row.len().saturating_sub(width), false);
+    let mut joined = Cells::new();
+    for part in row {
+        let has_odd_quotes = memchr_iter(b'"', &line[part.span.clone()]).count() % 2 == 1;
+        match joined.last_mut() {
+            Some(cell) if is_in_text && excess > 0 => {
+                (cell.span.end, cell.is_open) = (part.span.end, part.is_open);
+                excess -= 1;
+            }
+            _ => joined.push(part),
+        }
+        is_in_text ^= has_odd_quotes;
     }
-    row
+    joined
+}
+
+/// Returns whether a line has a quote that is neither doubled nor at the edge of a cell.
+pub(super) fn has_bare_quote(line: &[u8], delimiter: u8) -> bool {
+    let is_text = |byte: u8| byte != b'"' && byte != delimiter;
+    line.array_windows()
+        .any(|[before, byte, after]| *byte == b'"' && is_text(*before) && is_text(*after))
 }
 
 /// Reads a line that follows an open quote, and returns whether one is open after it, or `None` if it starts a row.

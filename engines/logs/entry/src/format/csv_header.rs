@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use super::csv::{Cell, Columns, cells, local_number, time_shape};
+use super::csv_bare_quotes::has_bare_quote;
 use super::fields::{FieldValue, typed_with_units};
 use super::level::{self, UNKNOWN};
 use super::ranking::{self, Rank};
@@ -63,8 +64,10 @@ fn fit_rows(columns: &mut Columns, header: &[u8], lines: &[SampleLine<'_>]) -> V
     let width = columns.names.len();
     let misfits = |rows: &[Vec<String>]| rows.iter().filter(|row| row.len() != width).count();
     let rows = sample_rows(columns, lines);
-    // The end of the sample may cut one row, and a stray quote may damage another.
-    if misfits(&rows) < 2 || width < 2 || !cells(header, columns.delimiter).all(|cell| cell.is_quoted) {
+    let is_quoted = width > 1 && cells(header, columns.delimiter).all(|cell| cell.is_quoted);
+    let has_bare_quote = |line: &SampleLine<'_>| has_bare_quote(line.text, columns.delimiter);
+    // The end of the sample may cut one row.
+    if !is_quoted || misfits(&rows) < 2 || !lines.iter().any(has_bare_quote) {
         return rows;
     }
     columns.has_bare_quotes = true;

@@ -5,7 +5,7 @@ use regex::Regex;
 use super::fields::{Parsed, captures};
 use super::header::{self, LevelRule};
 use super::lead_in::{LeadIn, Surroundings};
-use super::level::{ERROR, UNKNOWN};
+use super::level::{self, ERROR, UNKNOWN};
 use super::{Quick, Shape, crash, message, pairs};
 use crate::stamp::{self, Missing, Stamp};
 
@@ -91,8 +91,10 @@ fn after_pairs(line: &[u8]) -> Option<StampMatch> {
         start += length;
     }
     let found = (start > 0).then(|| at_word(line, 0, start))??;
-    let has_level = || header::level(&line[found.end..], LevelRule::Lenient) != UNKNOWN;
-    (!found.stamp.is_weak && has_level()).then_some(found)
+    // A date in a message may precede the word `error`, but hardly one in brackets.
+    let mut brackets = line[found.end..].split(|c| *c == b'[').skip(1);
+    let has_level = brackets.any(|text| text.split(|c| *c == b']').next().and_then(level::word).is_some());
+    (!found.stamp.is_weak && has_level).then_some(found)
 }
 
 impl Layout {

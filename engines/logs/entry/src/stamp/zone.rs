@@ -16,7 +16,7 @@ const ABBREVIATIONS: [(&str, i16); 46] = [
     ("ADT", -180), ("NST", -210), ("NDT", -150),
 ];
 /// The abbreviations that are also words. One is a zone only at the end of a field, or before a pid in brackets.
-const WORDS: [&[u8]; 6] = [b"WAT", b"CAT", b"EAT", b"WIT", b"AST", b"ADT"];
+const WORDS: [&[u8]; 8] = [b"WAT", b"CAT", b"EAT", b"WIT", b"AST", b"ADT", b"NST", b"NDT"];
 /// The areas of the tz database.
 const AREAS: [&str; 9] = [
     "Africa/",
@@ -87,10 +87,12 @@ fn offset(b: &[u8], i: usize) -> Option<(i32, usize, bool)> {
 }
 
 fn ends_field(rest: &[u8]) -> bool {
-    matches!(
-        rest,
-        [] | [b',' | b'"' | b']' | b'\t', ..] | [b' ', b'[', b'0'..=b'9', ..]
-    )
+    let is_prose = rest.starts_with(b", ");
+    !is_prose
+        && matches!(
+            rest,
+            [] | [b',' | b'"' | b']' | b'\t', ..] | [b' ', b'[', b'0'..=b'9', ..]
+        )
 }
 
 /// Parses `Z`, `UTC`, `GMT+1` or an abbreviation.

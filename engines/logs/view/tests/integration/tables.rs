@@ -185,3 +185,26 @@ fn quotes_that_are_not_doubled_stay_in_their_cell() {
         );
     }
 }
+
+#[test]
+fn only_the_cell_with_an_open_quote_takes_the_excess() {
+    let row = r#""2027-01-02T10:00:00Z","user "bob" failed","error","{"e":"f","g":"h"}""#;
+    let log = Log::new(format!(
+        "\"time\",\"message\",\"level\",\"reply\"\n{row}\n{row}\n{row}\n"
+    ));
+    assert_eq!(log.levels(), ["error"; 3]);
+}
+
+#[test]
+fn short_rows_do_not_make_quotes_bare() {
+    let rows = [
+        "\"said \"\"hi\"\"\",\"bob\"",
+        "\"a\"",
+        "\"b\"",
+        "\"c\",\"bob\"",
+        "\"d\",\"bob\"",
+    ];
+    let rows = rows.map(|rest| format!("\"2027-01-02T10:00:00Z\",\"error\",{rest}\n"));
+    let log = Log::new(format!("\"time\",\"level\",\"message\",\"user\"\n{}", rows.concat()));
+    assert_eq!(log.sql("select body from log"), ["said \"hi\"", "a", "b", "c", "d"]);
+}
