@@ -257,7 +257,7 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
     let over = around.after.filter(|_| !by_line).map_or(0, self::leading);
     let is_long = !by_line && leading < count && long_entry::may_continue(lines, around.after);
     let long_rest = is_long.then(|| long_entry::continuation(source, lines)).flatten();
-    let valid = std::str::from_utf8(&lines.data).ok();
+    let valid = simdutf8::basic::from_utf8(&lines.data).ok();
     if count == 0
         || (leading + over == 0
             && long_rest.is_none()

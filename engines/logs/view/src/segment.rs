@@ -163,7 +163,7 @@ impl FilteredBlock<'_> {
         if scope == Scope::Matching && self.mask == Mask::None {
             return true;
         }
-        let valid = std::str::from_utf8(&lines.data).ok();
+        let valid = simdutf8::basic::from_utf8(&lines.data).ok();
         let overhang = if mask::leading(lines) < count && long_entry::may_continue(lines, self.next) {
             long_entry::continuation(self.source, lines).map(std::borrow::Cow::Owned)
         } else {

@@ -85,9 +85,9 @@ static EXCEPTION: LazyLock<Pattern> = LazyLock::new(|| {
     Pattern::new(&alternatives, "")
 });
 
-/// The parts of [`FRAME`] and [`OPENING`] that colours and escapes leave intact, and then the [`HEAD_HINTS`]. Each
-/// starts with a literal of three bytes or more, so that the search is vectorised.
-static HINT: LazyLock<Pattern> = LazyLock::new(|| {
+/// The parts of [`FRAME`] and [`OPENING`] that colours and escapes leave intact. Each starts with a literal of three
+/// bytes or more, so that the search is vectorised.
+static FRAME_HINT: LazyLock<Pattern> = LazyLock::new(|| {
     let alternatives = [
         r"at [A-Za-z_$<\\][^\s(]*\(",
         r"at (?:async |new )?\S+ (?:\[as \S+ )?\S*\(",
@@ -96,11 +96,12 @@ static HINT: LazyLock<Pattern> = LazyLock::new(|| {
         r"\.go:\d+(?: \+0x| \(0x|\r?\n|\\n)",
         r"Stack trace:|\[stacktrace\]|tack backtrace:|#0 \{main",
     ];
-    let heads = HEAD_HINTS.map(regex::escape).join("|");
-    Pattern::new(&[&alternatives.join("|"), &heads], "")
+    Pattern::new(&alternatives, "")
 });
+
 /// One of these is in the first line of most traces.
-const HEAD_HINTS: [&str; 5] = ["Error: ", "Error (", "Exception", "panic: ", "fatal error: "];
+static HEAD_HINT: LazyLock<Pattern> =
+    LazyLock::new(|| Pattern::new(&["Error: ", r"Error \(", "Exception", "panic: ", "fatal error: "], ""));
 
 /// The kinds of frames that the lines around them depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,38 +165,35 @@ pub(super) fn names_exception(text: &[u8]) -> bool {
 
 /// Whether a line may have a frame or an exception.
 pub(super) fn has_hint(line: &[u8]) -> bool {
-    HINT.find(line).is_some()
+    FRAME_HINT.find(line).or_else(|| HEAD_HINT.find(line)).is_some()
 }
 
 /// The positions in a text at which a stack trace may be behind a prefix. They spare all other lines the search for one.
-#[derive(Debug, Default)]
-pub struct TraceHints {
+#[derive(Debug)]
+pub struct TraceHints<'a> {
+    text: &'a [u8],
     /// The positions of possible frames, the last one first.
     frames: Vec<usize>,
-    /// The positions of possible exceptions, the last one first.
-    heads: Vec<usize>,
 }
 
-impl TraceHints {
+impl<'a> TraceHints<'a> {
     /// Searches a text of whole lines, in one pass.
-    pub fn new(text: &[u8]) -> TraceHints {
-        let mut hints = TraceHints::default();
-        let mut from = 0;
-        while let Some(at) = HINT.find(&text[from..]).map(|found| from + found) {
-            if HEAD_HINTS.iter().any(|hint| text[at..].starts_with(hint.as_bytes())) {
-                hints.heads.push(at);
-                from = at + 1;
-                continue;
-            }
+    pub fn new(text: &'a [u8]) -> Self {
+        let line_end = |at: usize| memchr(b'\n', &text[at..]).map_or(text.len(), |end| at + end);
+        let (mut frames, mut from) = (Vec::new(), 0);
+        while let Some(at) = FRAME_HINT.find(&text[from..]).map(|found| from + found) {
             let before = text[..at].iter().rfind(|c| !matches!(c, b' ' | b'\t'));
             if before.is_some_and(|c| *c != b'\n') {
-                hints.frames.push(at);
+                frames.push(at);
             }
-            from = memchr(b'\n', &text[at..]).map_or(text.len(), |end| at + end);
+            from = line_end(at);
+            // Most frames have no prefix, and follow one another.
+            while let Some(frame) = text[from..].trim_ascii_start().strip_prefix(b"at ") {
+                from = line_end(text.len() - frame.len());
+            }
         }
-        hints.frames.reverse();
-        hints.heads.reverse();
-        hints
+        frames.reverse();
+        TraceHints { text, frames }
     }
 
     /// Returns whether the text may have a frame behind a prefix.
@@ -206,14 +204,8 @@ impl TraceHints {
     /// Returns whether the line at these indices may start a trace. Call it for the lines in their order.
     #[inline]
     pub fn is_near(&mut self, line: std::ops::Range<usize>) -> bool {
-        next_from(&mut self.frames, line.start).is_some_and(|at| at < line.end + LOOKAHEAD)
-            || line.len() > LONG_ROW_BYTES && next_from(&mut self.heads, line.start).is_some_and(|at| at < line.end)
+        while self.frames.pop_if(|at| *at < line.start).is_some() {}
+        self.frames.last().is_some_and(|at| *at < line.end + LOOKAHEAD)
+            || line.len() > LONG_ROW_BYTES && self.text.get(line).and_then(|text| HEAD_HINT.find(text)).is_some()
     }
-}
-
-/// Drops the positions before `start`, and returns the next one.
-#[inline]
-fn next_from(positions: &mut Vec<usize>, start: usize) -> Option<usize> {
-    while positions.pop_if(|at| *at < start).is_some() {}
-    positions.last().copied()
 }
