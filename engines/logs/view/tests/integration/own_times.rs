@@ -101,7 +101,8 @@ fn pairs_may_precede_the_header() {
     assert_eq!(log.levels(), ["info", "info", "error", "info"]);
     assert_eq!(log.times()[2], "2027-01-02T10:00:03Z");
     assert_eq!(log.lines("tries:3").len(), 1);
-    let log = Log::new("2027-01-02T10:00:01Z INFO found\nid=7 2020-05-05T10:00:00Z error from last time\n");
+    let log =
+        Log::new("2027-01-02T10:00:01Z INFO found\n".repeat(50) + "id=7 2020-05-05T10:00:00Z error from last time\n");
     assert!(log.times().iter().all(|time| time.starts_with("2027")));
 }
 
