@@ -138,7 +138,7 @@ fn each_host_looks_up_a_service_with_its_rotated_files() {
     let output = read("web1", &name);
     let (status, mut bodies) = results(&output, &["body"]);
     bodies.sort_by_key(Value::to_string);
-    let expected = vec![json!(["ERROR morning"]), json!(["ERROR night"])];
+    let expected = vec![json!(["morning"]), json!(["night"])];
     assert_eq!((status, bodies), (0, expected), "{output:?}");
     for (host, name, text) in [
         ("web1", "absent-one", "`absent-one` not found"),
