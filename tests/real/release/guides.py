@@ -143,6 +143,7 @@ PREPARE = {
     # Services are looked up below QD_TEST_MACHINE, which is the home.
     "qd logs  ": "mkdir -p var/log /var/log/nginx; ln -s /var/log/nginx var/log; date -d -1min '+%F %T INFO order paid' >app.log; "
     "date '+%F %T INFO worker started%n%F %T ERROR upstream timed out' >/var/log/nginx/error.log",
+    "qd logs request 7f3a9c01": "date '+%F %T INFO order received requestId=7f3a9c01' >var/log/shop.log",
     "qd logs view access.log": f"echo '{ACCESS_LINE}' | tee access.log >app.log",
     "qd logs query search.json": EXPORTS,
     "qd logs validate": f"mkdir -p /tmp/web/data; echo '{ACCESS_LINE}' >/tmp/web/access.log",
