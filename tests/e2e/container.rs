@@ -1,6 +1,6 @@
 //! `qd container` and its pane, against a mock daemon.
 
-#[path = "../../engines/container/tests/container/mock.rs"]
+#[path = "../../engines/containers/container/tests/container/mock.rs"]
 mod mock;
 
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::harness::{House, qd, until};
 
-const CONSOLE: &str = include_str!("../../engines/kernel/tests/kernel/data/debian.log");
+const CONSOLE: &str = include_str!("../../engines/machine/kernel/tests/kernel/data/debian.log");
 
 fn json_lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()

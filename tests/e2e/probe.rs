@@ -16,8 +16,8 @@ use crate::{
 };
 
 const NOBODY: u32 = 65534;
-const OBJECT: &[u8] = include_bytes!("../../engines/probe/tests/objects/counter.bpf.o");
-const CLASSIFIER: &[u8] = include_bytes!("../../engines/probe/tests/objects/classifier.bpf.o");
+const OBJECT: &[u8] = include_bytes!("../../engines/machine/probe/tests/objects/counter.bpf.o");
+const CLASSIFIER: &[u8] = include_bytes!("../../engines/machine/probe/tests/objects/classifier.bpf.o");
 
 fn can_trace(house: &House) -> bool {
     let output = house.run(&["probe", "exec", "--", "true"]);

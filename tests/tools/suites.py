@@ -128,7 +128,7 @@ SUITES = [
         Suite("probe-protocols", f"{REAL}/probe/probe_protocols.py", needs_root=True,
               programs=("nginx", "openssl", "h2load", "etcd", "etcdctl", "pg_ctlcluster", "mariadbd", "mariadb", "redis-server", "ip")),
         Suite("probe-mysql", None, f"{REAL}/probe/probe_protocols.py mysql", ("mysqld", "mysql", "openssl", "ip"), needs_root=True),
-    ], files=("engines/probe/tests/objects/*",)),
+    ], files=("engines/machine/probe/tests/objects/*",)),
     *covering(fronts("kv"), [
         Suite("tikv-client", "tests/real/kv/tikv.sh $QD --short", "tests/real/kv/tikv.sh $QD", is_slow=True),
     ], files=("tests/real/kv/tikv/*",)),
@@ -267,8 +267,8 @@ SUITES = [
     *covering(fronts("*"), [
         Suite("json-fields", f"{REAL}/release/json_fields.py", programs=(*CLUSTER, *DAEMONS, "etcdctl", "git", "redis-server"),
               needs_root=True, installs=("node", "systemctl", "ssh")),
-    ], files=("tests/compat/json.txt", "tests/compat/interface.txt", "assets/guide/pods.md", "engines/kernel/tests/kernel/data/*",
-              "engines/probe/tests/objects/*")),
+    ], files=("tests/compat/json.txt", "tests/compat/interface.txt", "assets/guide/pods.md", "engines/machine/kernel/tests/kernel/data/*",
+              "engines/machine/probe/tests/objects/*")),
     *covering(fronts("*"), [
         Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/release/archive.py "$SCRATCH"', ("tmux",), needs_root=True,
               installs=("busybox",)),

@@ -61,8 +61,8 @@ class Reach(InRepository):
     def test_a_dependency_selects_the_suites_of_its_users(self):
         for path, wanted, unwanted in [
             ("engines/kv/store/src/lib.rs", {"kv-kill", "tikv-client", "guides"}, {"proxy-curl", "vm-linux", "oci-unit", "ssh"}),
-            ("engines/kube/client/src/lib.rs", {"kube-pane", "kube-logs", "pod-node"}, {"kv-kill", "lint-ruff"}),
-            ("engines/worker/js/src/lib.rs", {"worker-apis", "proxy-curl"}, {"kv-kill", "vm-linux", "host-faults"}),
+            ("engines/containers/kube/client/src/lib.rs", {"kube-pane", "kube-logs", "pod-node"}, {"kv-kill", "lint-ruff"}),
+            ("engines/wasm/worker/js/src/lib.rs", {"worker-apis", "proxy-curl"}, {"kv-kill", "vm-linux", "host-faults"}),
             ("engines/proxy/src/lib.rs", {"worker-apis", "http3"}, {"tikv-client", "vm-linux", "containers"}),
             ("assets/guest/demo.c", {"vm-linux"}, {"kv-kill"}),
             ("assets/pipelines/system.yaml", {"kafka"}, {"kv-kill"}),
@@ -70,8 +70,8 @@ class Reach(InRepository):
             self.assertEqual(self.reached(path) & (wanted | unwanted), wanted, path)
 
     def test_the_shell_and_the_build_select_all(self):
-        for path in ("app/qd/src/main.rs", "app/cli/src/lib.rs", "engines/lib/os/src/lib.rs", "assets/layouts/default.kdl",
-                     "themes/nord.toml", "Cargo.lock", "Cargo.toml", ".cargo/config.toml", "engines/logs/zones/Cargo.toml", "tests/run"):
+        for path in ("app/qd/src/main.rs", "app/cli/src/lib.rs", "engines/base/os/src/lib.rs", "assets/layouts/default.kdl",
+                     "themes/nord.toml", "Cargo.lock", "Cargo.toml", ".cargo/config.toml", "engines/pipeline/zones/Cargo.toml", "tests/run"):
             self.assertEqual(self.reached(path), ALL, path)
 
     def test_an_unknown_file_selects_everything(self):
@@ -100,7 +100,7 @@ class Reach(InRepository):
         self.assertFalse(select(paths, set(), SUITES).lints_features)
 
     def test_feature_lints_follow_manifests_and_crates_with_features(self):
-        for path, wanted in {"engines/kv/Cargo.toml": True, "engines/bus/src/lib.rs": True, "engines/kv/src/lib.rs": False}.items():
+        for path, wanted in {"engines/kv/Cargo.toml": True, "engines/base/bus/src/lib.rs": True, "engines/kv/src/lib.rs": False}.items():
             self.assertEqual(select([path], set(), SUITES).lints_features, wanted, path)
 
     def test_every_listed_name_exists(self):

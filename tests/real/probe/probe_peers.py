@@ -27,7 +27,7 @@ from real.lib.session import QD, until
 
 Event = dict[str, Any]
 UID = 2_000_000_000 + os.getpid()
-OBJECTS = Path(__file__).resolve().parents[3] / "engines/probe/tests/objects"
+OBJECTS = Path(__file__).resolve().parents[3] / "engines/machine/probe/tests/objects"
 PRELUDE = """import ctypes, mmap, os, signal, socket, subprocess, sys
 def ready():
     print(flush=True)

@@ -183,7 +183,7 @@ def host() -> None:
             clients[-1].connect_ex(("127.0.0.1", 8009))
 
         follow("host findings", "--follow --filter rule:listen-overflow", overflow, "began")
-    log = ROOT / "engines/kernel/tests/kernel/data/debian.log"
+    log = ROOT / "engines/machine/kernel/tests/kernel/data/debian.log"
     for command in ("kernel", "kernel modules", "kernel reports", "kernel status"):
         sample(command, str(log))
 
@@ -284,8 +284,8 @@ def probes() -> None:
     sample("probe open", "-- cat /dev/null")
     sample("probe signal", "-- sh -c 'trap : USR1; kill -USR1 $$'")
     sample("probe tcp", "-- curl -so /dev/null --noproxy '*' http://127.0.0.1:8000/")
-    sample("probe object", f"--list {ROOT}/engines/probe/tests/objects/counter.bpf.o")
-    classifier = f"{ROOT}/engines/probe/tests/objects/classifier.bpf.o --attach report=lo:egress"
+    sample("probe object", f"--list {ROOT}/engines/machine/probe/tests/objects/counter.bpf.o")
+    classifier = f"{ROOT}/engines/machine/probe/tests/objects/classifier.bpf.o --attach report=lo:egress"
     follow("probe object", classifier, lambda: get(8000), "log_target", "key_text")
     follow("probe xdp", "lo", lambda: get(8000), "8000")
     follow("probe block", "", lambda: run("dd", "if=/dev/zero", "of=block", "count=1", "conv=fsync"), "{")

@@ -1,6 +1,6 @@
 //! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
 
-#[path = "../../../../engines/container/tests/container/mock.rs"]
+#[path = "../../../../engines/containers/container/tests/container/mock.rs"]
 mod mock;
 
 use std::{
@@ -48,7 +48,7 @@ case "$*" in
 esac
 "#;
 
-const KERNEL_LOG: &str = include_str!("../../../../engines/kernel/tests/kernel/data/debian.log");
+const KERNEL_LOG: &str = include_str!("../../../../engines/machine/kernel/tests/kernel/data/debian.log");
 const STACKS: &str = "app;main;parse 6\napp;main;[libc.so.6];vfs_write_[k] 3\napp;fib_[j] 1\n";
 
 /// A kind's options, the text that shows that it has data, and keys that lead to its states beyond the common ones.
