@@ -225,8 +225,8 @@ fn the_crates_of_the_diagnosis_keep_their_order() {
         &["qd-host-events", "qd-host-sampler"],
         &["qd-services"],
         &["qd-service-logs"],
-        &["qd-host-discovery", "qd-host-evidence", "qd-host-rules"],
-        &["qd-host", "qd-traffic", "qd-kube"],
+        &["qd-host-discovery", "qd-watch-evidence", "qd-watch-rules"],
+        &["qd-watch", "qd-traffic", "qd-kube"],
         &["qd-why"],
         &["qd-fleet", "qd-fleet-collector"],
     ];
@@ -328,7 +328,7 @@ fn a_front_imports_no_other_front_and_no_session() {
             assert!(!is_above, "{front} reaches {used}");
         }
     }
-    assert!(!linked_alone("qd-front-logs").contains("qd-logs"));
+    assert!(!linked_alone("qd-front-logs").contains("qd-pipeline"));
     assert!(!linked_alone("qd-front-probe").contains("qd-proxy"));
 }
 
@@ -437,22 +437,28 @@ fn the_log_engine_keeps_its_order() {
     let g = graph();
     // What reads files and shows lines needs no pipeline, and the pipeline's parts don't know how they are wired.
     let parts = [
-        "qd-logs-codecs",
-        "qd-logs-local",
-        "qd-logs-net",
-        "qd-logs-tls",
-        "qd-logs-vrl",
+        "qd-pipeline-codecs",
+        "qd-pipeline-local",
+        "qd-pipeline-net",
+        "qd-pipeline-tls",
+        "qd-pipeline-vrl",
     ];
-    for c in ["qd-logs-config", "qd-logs-model", "qd-logs-view"].iter().chain(&parts) {
-        assert!(!reach(&g, c).contains("qd-logs"), "{c} reaches qd-logs");
+    for c in ["qd-pipeline-config", "qd-pipeline-model", "qd-logs-view"]
+        .iter()
+        .chain(&parts)
+    {
+        assert!(!reach(&g, c).contains("qd-pipeline"), "{c} reaches qd-pipeline");
     }
-    for part in parts.into_iter().chain(["qd-logs-model"]) {
+    for part in parts.into_iter().chain(["qd-pipeline-model"]) {
         assert!(!reach(&g, "qd-logs-view").contains(part), "the view reaches {part}");
     }
     for heavy in ["reqwest", "tonic", "hyper"] {
         let direct = |c: &str| g.get(c).is_some_and(|d| d.contains(heavy));
         let who = Vec::from_iter(crates_in("engines/logs").into_keys().filter(|c| direct(c)));
-        assert!(who.iter().all(|c| *c == "qd-logs-net"), "{heavy} is used by {who:?}");
+        assert!(
+            who.iter().all(|c| *c == "qd-pipeline-net"),
+            "{heavy} is used by {who:?}"
+        );
     }
 }
 
@@ -460,7 +466,7 @@ fn the_log_engine_keeps_its_order() {
 fn the_diagnosis_shares_parsers_and_rules_without_their_engines() {
     let dependencies = graph();
     assert!(!reach(&dependencies, "qd-logs-entry").contains("qd-ssh"));
-    for user in ["qd-host-evidence", "qd-traffic", "qd-why"] {
+    for user in ["qd-watch-evidence", "qd-traffic", "qd-why"] {
         assert!(!dependencies[user].contains("qd-logs-view"), "{user} uses the viewer");
     }
     assert!(dependencies["qd-redis-rules"].is_empty());
@@ -540,7 +546,7 @@ fn a_feature_brings_only_its_own_engine() {
         ("kube", "qd-kube"),
         ("kv", "qd-kv-model"),
         ("lint", "ruff"),
-        ("logs", "qd-logs-model"),
+        ("logs", "qd-pipeline-model"),
         ("plugin", "qd-front-plugin"),
         ("pod", "qd-pod"),
         ("probe", "qd-probe"),

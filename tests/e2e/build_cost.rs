@@ -22,7 +22,7 @@ fn the_tests_build_no_crate_of_qd_again() {
 fn the_server_features_leave_out_the_compilers() {
     let built = packages(&["--edges=normal", "--no-default-features", "--features=server"]);
     let has = |name: &str| built.iter().any(|line| line.split(' ').next() == Some(name));
-    assert!(["qd-host", "qd-logs", "qd-kube", "qd-probe"].into_iter().all(has));
+    assert!(["qd-watch", "qd-pipeline", "qd-kube", "qd-probe"].into_iter().all(has));
     assert!(!["ruff", "starlark", "wasmtime", "rquickjs"].into_iter().any(has));
 }
 
@@ -31,12 +31,12 @@ fn the_console_has_the_viewer_without_pipelines_and_vrl() {
     let built = packages(&["--edges=normal", "--no-default-features", "--features=console"]);
     let has = |name: &str| built.iter().any(|line| line.split(' ').next() == Some(name));
     assert!(
-        ["qd-host", "qd-front-logs", "qd-fleet", "qd-kube", "qd-probe"]
+        ["qd-watch", "qd-front-logs", "qd-fleet", "qd-kube", "qd-probe"]
             .into_iter()
             .all(has)
     );
     assert!(
-        !["qd-logs", "vrl", "ruff", "starlark", "wasmtime", "rquickjs"]
+        !["qd-pipeline", "vrl", "ruff", "starlark", "wasmtime", "rquickjs"]
             .into_iter()
             .any(has)
     );

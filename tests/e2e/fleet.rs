@@ -439,12 +439,9 @@ fn a_bundle_has_the_facts_of_the_problems_shown() {
     until("the problem in a bundle", || {
         let path = house.path().join(format!("{}.qdb", attempts.next()?));
         house.ok(&["action", "export", path.to_str()?]);
-        let (reader, stream) = (
-            qd_recorder::Reader::open(&path).unwrap(),
-            qd_diagnosis_store::FLEET_STREAM,
-        );
-        let time = qd_diagnosis_store::last_time(&reader, stream).unwrap()?;
-        let windows = qd_diagnosis_store::load(&reader, stream, time).unwrap();
+        let (reader, stream) = (qd_recorder::Reader::open(&path).unwrap(), qd_facts::FLEET_STREAM);
+        let time = qd_facts::last_time(&reader, stream).unwrap()?;
+        let windows = qd_facts::load(&reader, stream, time).unwrap();
         let problems = qd_fleet::find_problems(&windows, &qd_core::TimeContext::utc(time));
         (problems.first()?.summary == "/var is 97-99 % full").then_some(())
     });

@@ -9,8 +9,8 @@ use std::{
     sync::Arc,
 };
 
+use qd_compiler_messages::Store;
 use qd_core::{EngineHandle, Policy, RealClock, SourceId, Supervisor};
-use qd_diagnostics::Store;
 use qd_lint::{FixKind, FixScope, LintCommand, LintConfig, LintEngine, LintError, LintReply, Preview, Report};
 
 use crate::harness::{qd, until};
@@ -253,7 +253,7 @@ fn saves_are_checked_and_failures_are_rows() {
     until("the crash", || {
         let entries = project.store.snapshot().entries();
         let is_crash =
-            |entry: &&qd_diagnostics::Entry| entry.diagnostic.message.starts_with("ruff crashed (stack overflow");
+            |entry: &&qd_compiler_messages::Entry| entry.diagnostic.message.starts_with("ruff crashed (stack overflow");
         let crash = entries.iter().find(is_crash)?;
         assert_eq!(crash.diagnostic.location(&project.root).as_deref(), Some("deep.py"));
         assert_eq!(entries.iter().filter(|entry| !entry.is_stale).count(), 3);

@@ -39,7 +39,7 @@ pub const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
 /// The streams of the kinds that store their own history.
 pub const HISTORY_STREAMS: &[qd_recorder::StreamFormat] = &[
     #[cfg(feature = "host")]
-    qd_host::history::STREAM,
+    qd_watch::history::STREAM,
 ];
 
 /// Returns whether panes of this kind store their own history.

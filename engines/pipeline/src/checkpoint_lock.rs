@@ -2,8 +2,8 @@
 
 use std::{fs::TryLockError, path::Path};
 
-use qd_logs_model::{BoxFuture, BuildError, ComponentError, Shutdown, Source, SourceOut};
 use qd_os::lock::LockGuard;
+use qd_pipeline_model::{BoxFuture, BuildError, ComponentError, Shutdown, Source, SourceOut};
 
 /// Locks a checkpoint file until the source ends. The file's directory must exist. Blocks.
 ///

@@ -2,8 +2,8 @@
 
 #![allow(missing_docs, reason = "each deprecation note names the replacement")]
 
-use qd_logs_config::{ConfigError, LoadError};
-use qd_logs_model::Catalog;
+use qd_pipeline_config::{ConfigError, LoadError};
+use qd_pipeline_model::Catalog;
 
 use crate::{
     ComponentPlan, ReplayStats, TapEvent,

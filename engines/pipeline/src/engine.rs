@@ -14,9 +14,9 @@ use qd_core::{
     filter::FieldType,
     supervise::{Context, Engine, Health, ReplyTo, Request},
 };
-use qd_logs_config::{ConfigError, Files, load, load_text};
-pub use qd_logs_config::{ConfigPath, Format, LoadOptions};
-use qd_logs_model::{InternalEvent, LogSchema};
+use qd_pipeline_config::{ConfigError, Files, load, load_text};
+pub use qd_pipeline_config::{ConfigPath, Format, LoadOptions};
+use qd_pipeline_model::{InternalEvent, LogSchema};
 use tokio::{sync::broadcast::error::RecvError, task::JoinHandle, time::MissedTickBehavior};
 
 use crate::{
@@ -290,7 +290,7 @@ pub fn record_of(tapped: &TapEvent) -> Record {
         mono: Mono::default(),
     };
     let source = SourceId::new(tapped.output.to_string());
-    qd_logs_local::pane::record_of(&tapped.value, &source, at, &LogSchema::default())
+    qd_pipeline_local::pane::record_of(&tapped.value, &source, at, &LogSchema::default())
 }
 
 fn health(view: &EngineView) -> Health {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use qd_logs_config::ConfigError;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::ConfigError;
+use qd_pipeline_model::BuildError;
 
 use crate::buffer::BufferError;
 

@@ -2,8 +2,8 @@
 
 use std::{fmt::Write, sync::Arc};
 
-use qd_logs_config::{ConfigError, ConfigPath, Files, LoadError, LoadOptions, LoadedConfig, load};
-use qd_logs_model::Catalog;
+use qd_pipeline_config::{ConfigError, ConfigPath, Files, LoadError, LoadOptions, LoadedConfig, load};
+use qd_pipeline_model::Catalog;
 
 use crate::{Error, Options, Pipeline, Plan, TestResult, run_tests};
 
@@ -15,11 +15,11 @@ pub fn full_catalog() -> Catalog {
     let mut all = Catalog::default();
     #[cfg(feature = "components")]
     {
-        all.extend(qd_logs_local::catalog());
-        all.extend(qd_logs_net::catalog());
-        all.sources.push(qd_logs_kubernetes::entry());
+        all.extend(qd_pipeline_local::catalog());
+        all.extend(qd_pipeline_net::catalog());
+        all.sources.push(qd_pipeline_kubernetes::entry());
     }
-    all.extend(qd_logs_vrl::catalog());
+    all.extend(qd_pipeline_vrl::catalog());
     all
 }
 
@@ -69,7 +69,7 @@ pub fn explain(error: &Error, plan: &Plan, files: &Files) -> String {
 pub fn load_errors(failed: &LoadError, catalog: &Catalog) -> Vec<ConfigError> {
     let mut all = failed.errors.clone();
     all.extend(crate::plan::unknown_types(&failed.config, catalog));
-    qd_logs_config::limit_errors(all)
+    qd_pipeline_config::limit_errors(all)
 }
 
 /// Validates configuration files without building any component.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{Batch, InputKinds, Telemetry, Transform, TransformOut, telemetry::Intent};
+use qd_pipeline_model::{Batch, InputKinds, Telemetry, Transform, TransformOut, telemetry::Intent};
 use smallvec::SmallVec;
 
 use crate::{

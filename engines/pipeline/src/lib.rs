@@ -4,7 +4,7 @@
 //! from its source through all downstream transforms in one call, without channels, into the sinks' buffers. Each sink
 //! reads its buffer in its own task. A full buffer blocks the source.
 //!
-//! This crate handles startup, reload, shutdown and metrics. Components come from a [`qd_logs_model::Catalog`].
+//! This crate handles startup, reload, shutdown and metrics. Components come from a [`qd_pipeline_model::Catalog`].
 
 mod buffer;
 mod checkpoint_lock;
@@ -34,8 +34,8 @@ pub use error::{Error, StopReport};
 pub use pipeline::{Changes, Options, Pipeline, Tap};
 pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};
 #[cfg(feature = "components")]
-pub use qd_logs_local::pane;
-pub use qd_logs_model::EventKind;
+pub use qd_pipeline_local::pane;
+pub use qd_pipeline_model::EventKind;
 pub use replay::{ReplayError, ReplayReport, ReplayStats, replay, replay_with_report};
 pub use snapshot::{BufferFill, ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};
 pub use tables::{LoadedTables, TablePlan};

@@ -10,7 +10,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use qd_logs_model::{Batch, Counter, Gauge, OutputPort, Telemetry};
+use qd_pipeline_model::{Batch, Counter, Gauge, OutputPort, Telemetry};
 
 use crate::{OutputId, tap::Ring};
 

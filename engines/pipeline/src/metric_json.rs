@@ -1,6 +1,6 @@
 //! A metric as a value, in the form of Vector's `native_json`, for taps and for conditions of tests.
 
-use qd_logs_model::{Metric, MetricKind, MetricValue, Statistic, TagValue, Value};
+use qd_pipeline_model::{Metric, MetricKind, MetricValue, Statistic, TagValue, Value};
 use vrl::{
     compiler::prelude::NotNan,
     value::{KeyString, ObjectMap},

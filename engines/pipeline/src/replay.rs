@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, Context, DeadLetters, Delivery, Finalizers, InternalLog, Telemetry, Token, telemetry::DUPLICATE_EVENTS,
 };
 

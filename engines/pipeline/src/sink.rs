@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use qd_logs_model::{Batch, BoxFuture, Finalizers, Inlet, Telemetry, Token};
+use qd_pipeline_model::{Batch, BoxFuture, Finalizers, Inlet, Telemetry, Token};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Telemetry,
     telemetry::{DUPLICATE_EVENTS, Reading},
 };

@@ -12,11 +12,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_config::{
+use qd_pipeline_config::{
     Node,
     common::{BufferConfig, DISK_BUFFER_MINIMUM},
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Finalizers, Outlet, PipelineClosed, Shutdown, Source,
     SourceOut, Token,
 };
@@ -80,7 +80,8 @@ impl Spools {
 impl Spool {
     fn open(ports: usize, cx: &Context) -> Result<Spool, BuildError> {
         let config = Node::from(serde_json::json!({"type": "disk", "max_size": DISK_BUFFER_MINIMUM}));
-        let config: BufferConfig = qd_logs_config::decode(&config).map_err(|error| BuildError::new(error.message))?;
+        let config: BufferConfig =
+            qd_pipeline_config::decode(&config).map_err(|error| BuildError::new(error.message))?;
         // With the flag always set, an event that was not delivered stays on disk, whatever the reason.
         let keeps_undelivered = Arc::new(AtomicBool::new(true));
         let (mut writers, mut readers) = (Vec::new(), Vec::new());

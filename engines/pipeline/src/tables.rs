@@ -3,9 +3,9 @@
 use std::{collections::HashMap, path::PathBuf, time::SystemTime};
 
 use indexmap::IndexMap;
-use qd_logs_config::{Config, ConfigError, Node, decode};
-use qd_logs_model::{BoxFuture, Globals};
-use qd_logs_vrl::{
+use qd_pipeline_config::{Config, ConfigError, Node, decode};
+use qd_pipeline_model::{BoxFuture, Globals};
+use qd_pipeline_vrl::{
     enrichment::{Rows, Table, Tables, within},
     program::timezone,
 };

@@ -15,7 +15,7 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
-use qd_logs_model::{Batch, EventKind, Value};
+use qd_pipeline_model::{Batch, EventKind, Value};
 use tokio::sync::Notify;
 
 use crate::{OutputId, metric_json, plan::glob};

@@ -11,12 +11,14 @@ use std::{
 };
 
 use chrono::Utc;
-use qd_logs_config::{ComponentSpec, Config, ConfigError, Node, NodeValue, Role, TestInput, TestInputKind, TestSpec};
-use qd_logs_model::{
+use qd_pipeline_config::{
+    ComponentSpec, Config, ConfigError, Node, NodeValue, Role, TestInput, TestInputKind, TestSpec,
+};
+use qd_pipeline_model::{
     Batch, Catalog, Context, EventKind, InternalLog, LogBatch, LogEvent, Metric, MetricBatch, Telemetry, Transform,
     TransformOut, Value,
 };
-use qd_logs_vrl::{Condition, Program, compile_condition, program};
+use qd_pipeline_vrl::{Condition, Program, compile_condition, program};
 use vrl::compiler::prelude::NotNan;
 
 use crate::{
@@ -69,7 +71,7 @@ pub fn run_tests(config: &Config, catalog: &Catalog) -> Result<Vec<TestResult>, 
             _ => vec![None],
         })
     };
-    let graph = qd_logs_config::resolve_for_tests(config, &ports)?;
+    let graph = qd_pipeline_config::resolve_for_tests(config, &ports)?;
     let mut inputs: HashMap<Arc<str>, Vec<OutputId>> = HashMap::new();
     for id in plan.transforms.keys() {
         inputs.insert(id.clone(), graph.inputs_of(id).map(OutputId::from).collect());
@@ -181,7 +183,7 @@ impl TestHarness {
 }
 
 fn ports_of(id: &Arc<str>, t: &TransformPlan) -> Vec<OutputId> {
-    let output = |port: qd_logs_model::OutputPort| OutputId {
+    let output = |port: qd_pipeline_model::OutputPort| OutputId {
         component: id.clone(),
         port: port.name.map(Arc::from),
     };
@@ -375,7 +377,7 @@ fn event_of(input: &TestInput, plan: &Plan) -> Result<Batch, String> {
                 value.insert(key, Value::Timestamp(Utc::now()));
             }
             for (path, node) in fields {
-                let path = qd_logs_limits::parse_value_path(path.strip_prefix('.').unwrap_or(path))
+                let path = qd_pipeline_limits::parse_value_path(path.strip_prefix('.').unwrap_or(path))
                     .map_err(|e| format!("`{path}` in `log_fields` is not a path: {e}"))?;
                 value.insert(&path, value_of(node));
             }
@@ -390,7 +392,7 @@ fn event_of(input: &TestInput, plan: &Plan) -> Result<Batch, String> {
         }
         TestInputKind::Metric => {
             let node = input.metric.as_ref().ok_or_else(|| missing("metric"))?;
-            let metric = qd_logs_codecs::native::metric_from_json(json_of(node))?;
+            let metric = qd_pipeline_codecs::native::metric_from_json(json_of(node))?;
             return Ok(Batch::Metrics(MetricBatch {
                 metrics: vec![metric],
                 ..MetricBatch::default()

@@ -2,7 +2,7 @@
 //!
 //! The names are those of Vector 0.58's reference, with the aliases that it still accepts.
 
-use qd_logs_config::{ConfigError, Role};
+use qd_pipeline_config::{ConfigError, Role};
 
 /// The keys that supported types refuse: the role, the type and the path.
 const KEYS: &[(Role, &str, &str)] = &[

@@ -1,7 +1,7 @@
 //! Replaces chrono-tz, whose tables hold a pointer for every transition: 1 MB that each process would relocate at its
 //! start. This has only what VRL uses, and reads jiff's built-in database.
 //!
-//! It is no member of the workspace, since VRL depends on it. `qd-logs-model` lints and tests it.
+//! It is no member of the workspace, since VRL depends on it. `qd-pipeline-model` lints and tests it.
 
 use std::{
     collections::BTreeMap,

@@ -1,8 +1,8 @@
 //! Finds the keys of the pipeline, proxy and VM configurations. Each table is given an unknown key, and the error lists
 //! the known ones.
 
-use qd_logs::facade;
-use qd_logs_config::{ConfigPath, Format, LoadOptions};
+use qd_pipeline::facade;
+use qd_pipeline_config::{ConfigPath, Format, LoadOptions};
 use serde_json::{Map, Value, json};
 
 use super::interface::{Interface, add};

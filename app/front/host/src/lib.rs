@@ -17,10 +17,10 @@ mod why;
 use std::sync::Arc;
 
 use qd_command::{Commands, RootHandler};
-use qd_host::HostFacts;
 use qd_host_model::HostState;
-use qd_host_tables::{Query, Table, TableKind};
 use qd_pane::Front;
+use qd_watch::HostFacts;
+use qd_watch_tables::{Query, Table, TableKind};
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
@@ -37,7 +37,7 @@ pub const FRONT: Front = Front::new(
         &cli::session::SERVICE,
         &files::versions::SERVICE,
         &cli::report::SOURCE,
-        &RootHandler::new(qd_host::serve_root_request),
+        &RootHandler::new(qd_watch::serve_root_request),
         &process_logs::FINDER,
         &service_logs::FINDER,
         &service_logs::SECRETS,

@@ -9,9 +9,9 @@ use std::{
 use qd_core::HumanDuration;
 use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::{Sample, evidence::LogOrigin};
-use qd_host_tables::{Row, Table};
 use qd_service_logs::{configured_logs, has_journal, process_logs};
 use qd_services::{Instance, Service};
+use qd_watch_tables::{Row, Table};
 use serde_json::{Value, json};
 
 /// The longest wait for a reading, which takes milliseconds unless a mount hangs.

@@ -14,7 +14,7 @@ pub(crate) const SECRETS: SecretReader = SecretReader::new(read_secrets);
 pub(crate) const ROOT_SECRETS: SessionService = SessionService::new(qd_root::secrets::SERVICE, qd_root::secrets::relay);
 
 fn read_secrets() {
-    qd_host::read_service_secrets(
+    qd_watch::read_service_secrets(
         |pid| is_listed(Some(pid)),
         |sample| {
             if test_root().is_some() {

@@ -4,8 +4,8 @@ use std::{path::PathBuf, sync::Arc};
 
 use clap::Args;
 use qd_command::{Cli, EXIT_INCOMPLETE, Failure, filter::FilterArgs, output, pane, rows};
+use qd_compiler_messages::{Entry, Store};
 use qd_core::{Fields, RealClock, SourceId, Supervisor, ValueRef, supervise::Policy};
-use qd_diagnostics::{Entry, Store};
 use qd_lint::{LintConfig, LintEngine};
 use serde_json::{Value, json};
 

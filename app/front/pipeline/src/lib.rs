@@ -11,6 +11,6 @@ pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::PipelineCommands>(),
-        &qd_pane::ChannelProvider::new(|name| qd_logs::pane::Hub::global().channel(name), pane::channels),
+        &qd_pane::ChannelProvider::new(|name| qd_pipeline::pane::Hub::global().channel(name), pane::channels),
     ],
 );

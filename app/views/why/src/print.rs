@@ -10,9 +10,9 @@ use std::{
 
 use qd_command::{Cli, Failure, output};
 use qd_host_model::HostState;
-use qd_host_tables::{Item, Row, TableKind};
 use qd_kit::Line;
 use qd_ui::{Glyphs, Role};
+use qd_watch_tables::{Item, Row, TableKind};
 use qd_why::{Answer, Check, Outcome};
 use serde_json::{Value, json};
 

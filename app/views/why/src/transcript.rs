@@ -124,7 +124,7 @@ impl Transcript {
     /// Returns sentences of a finding's evidence, and then its process, unit, time and rule.
     pub(crate) fn evidence(&self, finding: &Finding, sentences: &[String]) -> Vec<Line> {
         let mut lines = Vec::from_iter(sentences.iter().flat_map(|text| self.item(text, Role::Text)));
-        let culprit = finding.culprit.as_ref().map(qd_host_tables::culprit_label);
+        let culprit = finding.culprit.as_ref().map(qd_watch_tables::culprit_label);
         let parts = [
             culprit.map(|culprit| format!("process {culprit}")),
             finding.unit.as_ref().map(|unit| format!("unit {unit}")),

@@ -12,8 +12,8 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_build_graph::{ActionState, Operation};
+use qd_compiler_messages::{Diagnostic, Producer, Range, Store, TaskOutput};
 use qd_core::{Context, Engine, Record, Schema, Severity, filter::FieldType};
-use qd_diagnostics::{Diagnostic, Producer, Range, Store, TaskOutput};
 use tokio::sync::{Notify, oneshot};
 
 use crate::{BuildRequest, BuildSnapshot, Builder, Listener, Phase, Update, list_targets, socket, tracker::Tracker};

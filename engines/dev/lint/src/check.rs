@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use qd_diagnostics::Diagnostic;
+use qd_compiler_messages::Diagnostic;
 
 use crate::{
     LintError, blocking,

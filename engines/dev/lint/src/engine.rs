@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use qd_compiler_messages::{Producer, SetState, Store};
 use qd_core::{Context, Engine, Schema, supervise::Request};
-use qd_diagnostics::{Producer, SetState, Store};
 use qd_search_live::{TreeChanges, TreeWatcher, replace::Replacer};
 use tokio::sync::mpsc;
 

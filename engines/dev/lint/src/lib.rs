@@ -1,7 +1,7 @@
 //! Runs ruff in a child process, and previews, applies and undoes its fixes.
 //!
 //! [`LintEngine`] checks a project when it starts and when files change. It puts the findings, or the error of a failed
-//! run, into a [`qd_diagnostics::Store`] under the producer with the project's root and no task.
+//! run, into a [`qd_compiler_messages::Store`] under the producer with the project's root and no task.
 //!
 //! The child never writes, not even a cache, so it can be killed at any time. Only [`LintCommand::Apply`] and
 //! [`LintCommand::Undo`] change files, through the journal of [`qd_search_live::replace`]. Each project has its own

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::StreamExt;
-use qd_diagnostics::{Diagnostic, Edit, Position};
+use qd_compiler_messages::{Diagnostic, Edit, Position};
 use qd_search_live::replace::{FilePlan, Hunk, Plan, Stamp};
 
 use crate::{
@@ -165,7 +165,7 @@ impl Preview {
             let Some(path) = found.path else { continue };
             if found.fix.is_some_and(|fix| fix.is_safe || kind == FixKind::Unsafe) {
                 paths.insert(path.to_path_buf());
-            } else if found.severity == qd_diagnostics::Severity::Error && failed.insert(Arc::clone(&path)) {
+            } else if found.severity == qd_compiler_messages::Severity::Error && failed.insert(Arc::clone(&path)) {
                 self.skipped.push((path.to_path_buf(), found.message));
             }
         }

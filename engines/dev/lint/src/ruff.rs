@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use qd_diagnostics::{Diagnostic, Edit, Fix, Position, Range, Severity};
+use qd_compiler_messages::{Diagnostic, Edit, Fix, Position, Range, Severity};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 

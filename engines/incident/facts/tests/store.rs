@@ -5,7 +5,7 @@ use std::{slice, sync::Arc};
 
 use qd_core::{Clock, RealClock, Severity, TimeContext, Timestamp};
 use qd_diagnosis::{Detail, Window, diagnose};
-use qd_diagnosis_store::{FLEET_STREAM, FactDecoder, FactEncoder, FactWriter, StoreError, load, redact};
+use qd_facts::{FLEET_STREAM, FactDecoder, FactEncoder, FactWriter, StoreError, load, redact};
 use qd_recorder::{Reader, Recorder, Redaction, Settings, bundle};
 use qd_redact::Redactor;
 use serde_json::{Value, json};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use qd_catalog::{Catalog, Program};
 use qd_diagnosis::{Entity, EntityKind};
-use qd_host::feed::FeedUpdate;
-use qd_host_evidence::{ContainerList, parse_container, read_containers};
 use qd_host_model::{Container, Process, Protocol, Sample, Socket, SocketState, details::SampleDetails};
 use qd_services::{NameMatch, SelectError, Service, ServiceFinder, Services, main_process, select};
+use qd_watch::feed::FeedUpdate;
+use qd_watch_evidence::{ContainerList, parse_container, read_containers};
 
 use crate::{
     command::{CommandLine, own_uid},

@@ -5,8 +5,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use qd_core::{HumanDuration, Timestamp};
 use qd_diagnosis::{Coverage, Detail, Entity, Fact, text};
 use qd_host_model::Sample;
-use qd_host_rules::DETECTION_TIME;
 use qd_host_sampler::Sampler;
+use qd_watch_rules::DETECTION_TIME;
 
 use crate::monitor::MAX_INTERVAL;
 

@@ -12,7 +12,7 @@ use std::{
 
 use qd_core::{Clock, Context, Engine, Mono, Schema};
 use qd_diagnosis::Window;
-use qd_diagnosis_store::FactDecoder;
+use qd_facts::FactDecoder;
 use qd_host_model::{Change, Container, HostSnapshot};
 use qd_root::Connection;
 
@@ -170,7 +170,7 @@ impl SamplingLoop<'_> {
             }
             let (started, mono) = (Instant::now(), self.clock.mono());
             let (mut sample, mut evidence) = inspector.inspect();
-            evidence.conditions.extend(qd_diagnosis_store::reported_conditions());
+            evidence.conditions.extend(qd_facts::reported_conditions());
             if let (Some((_, error)), Some(_)) = (failure, helper) {
                 sample
                     .notices

@@ -10,8 +10,8 @@ use qd_diagnosis::{
     Assessment, Coverage, Detail, Diagnosis, Entity, Fact, Report, Verdict, Window, build, diagnose, text,
 };
 use qd_host_model::{Edge, Finding, HostState, Sample, edges, edges_from_calls};
-use qd_host_rules::{finding_from, findings_from};
 use qd_services::{ServiceFinder, display_name, main_process};
+use qd_watch_rules::{finding_from, findings_from};
 
 use crate::is_problem;
 

@@ -14,7 +14,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::{Clock, RealClock};
 use qd_diagnosis::Window;
-use qd_diagnosis_store::{FactDecoder, FactEncoder};
+use qd_facts::{FactDecoder, FactEncoder};
 use qd_host_model::{Change, HostState, Sample};
 use serde::{Deserialize, Serialize};
 

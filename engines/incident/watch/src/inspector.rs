@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use qd_diagnosis::{Coverage, text};
 use qd_host_discovery::{ChangeCollector, ChangeConfig};
-use qd_host_evidence::{Collectors, Tracing};
 use qd_host_model::{Change, ChangeKind, Sample, evidence::Evidence};
 use qd_host_sampler::Sampler;
+use qd_watch_evidence::{Collectors, Tracing};
 
 use crate::coverage::{CoverageTracker, sampler_coverage};
 

@@ -19,7 +19,7 @@ pub use engine::{ChangeObserver, ContainerObserver, HostConfig, HostEngine, Obse
 pub use facts::{HostFacts, verdict_headline};
 pub use inspector::Inspector;
 pub use monitor::{Monitor, TREND_PERIOD, Update};
-pub use qd_host_evidence::Tracing;
+pub use qd_watch_evidence::Tracing;
 pub use record::{finding_record, finding_schema};
 pub use report::{PostMortem, checked_areas, is_problem, report, report_with_facts};
 pub use root::{root_sample, serve_root_request};

@@ -6,7 +6,7 @@ use qd_core::Mono;
 use qd_diagnosis::Window;
 use qd_host_discovery::ContainerNames;
 use qd_host_model::{Finding, FindingEvent, HostSnapshot, HostState, Sample, TrendPoint, evidence::Evidence};
-use qd_host_rules::Detector;
+use qd_watch_rules::Detector;
 
 use crate::root::RootUpdate;
 

@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Instant};
 
 use qd_core::{Clock, RealClock, Timestamp};
 use qd_diagnosis::{Condition, Entity, Window};
-use qd_diagnosis_store::{FactDecoder, FactEncoder};
+use qd_facts::{FactDecoder, FactEncoder};
 use qd_host_discovery as discovery;
 use qd_host_model::{Change, ChangeKind, Container, Finding, FindingEvent, ProcessId, Sample, Volume, with_fields};
 use qd_root::{Channel, Connection, HostRequest};
@@ -165,7 +165,7 @@ pub(crate) fn watch(helper: &Connection) -> io::Result<Channel> {
 
 /// Sends the helper the conditions of the session's panes, unless they equal `sent`. The least severe give way.
 pub(crate) fn send_conditions(channel: &Channel, sent: &mut Conditions) -> io::Result<()> {
-    let mut conditions = qd_diagnosis_store::reported_conditions();
+    let mut conditions = qd_facts::reported_conditions();
     if conditions == *sent {
         return Ok(());
     }

@@ -60,7 +60,7 @@ impl Outcome {
 /// Renders a diagnosis of [`Answer::facts`](crate::Answer::facts) as a redacted finding.
 #[must_use]
 pub fn render(diagnosis: &Diagnosis, now: Timestamp) -> Finding {
-    let mut finding = qd_host_rules::finding_from(diagnosis, &TimeContext::local(now));
+    let mut finding = qd_watch_rules::finding_from(diagnosis, &TimeContext::local(now));
     let entity = &diagnosis.cause.entity;
     if finding.unit.is_none() && entity.kind == EntityKind::Unit {
         finding.unit = Some(entity.name.clone());

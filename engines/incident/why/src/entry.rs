@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use qd_core::Severity;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
-use qd_host_evidence::{FoundLog, files::modified, find_logs};
+use qd_watch_evidence::{FoundLog, files::modified, find_logs};
 use url::Url;
 
 use crate::{Target, TargetError, scene::Scene, services, symptom::RECENT};
@@ -47,7 +47,7 @@ impl Entry {
                     .filter(|it| matches!(it.scheme(), "http" | "https"));
                 let invalid = || {
                     TargetError::Invalid(
-                        qd_host_rules::quote(text, 200),
+                        qd_watch_rules::quote(text, 200),
                         "expected an HTTP or HTTPS URL".to_owned(),
                     )
                 };
@@ -85,7 +85,10 @@ impl Entry {
             Target::Name(_) | Target::Container(_) => Self::Services(services::find(scene, &target.to_string())?),
             Target::Object(name) => {
                 let reason = "only `qd why` reads a cluster, with the kubeconfig of its user";
-                return Err(TargetError::Invalid(qd_host_rules::quote(name, 200), reason.to_owned()));
+                return Err(TargetError::Invalid(
+                    qd_watch_rules::quote(name, 200),
+                    reason.to_owned(),
+                ));
             }
         })
     }

@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Condition, Coverage, Endpoint, Entity, Window, text};
-use qd_host_evidence::journal_tail;
-use qd_host_rules::quote;
 use qd_services::NameMatch;
 use qd_vm_external::{Examination, Guest, Inventory, Scanner};
+use qd_watch_evidence::journal_tail;
+use qd_watch_rules::quote;
 
 use crate::{
     Answer, SentKind, Target, TargetError,
@@ -145,7 +145,7 @@ fn explain_end(scene: &Scene, condition: &mut Condition, ended_at: Timestamp) ->
             .flatten()
             .filter(|entry| entry.level >= Some(Severity::Error));
         let error = errors.rfind(|entry| entry.time.is_some_and(|time| span.contains(&time)))?;
-        condition.reason = Some(qd_host_rules::quote_error(&error.message).into());
+        condition.reason = Some(qd_watch_rules::quote_error(&error.message).into());
         condition.advice = Some(text!("Next: correct that, then start it again."));
     } else {
         return None;

@@ -11,11 +11,11 @@ use std::{
 use qd_catalog::Role;
 use qd_core::Timestamp;
 use qd_diagnosis::{ProcessName, Text};
-use qd_host_evidence::LogEntry;
 use qd_host_model::{
     Container,
     evidence::{ErrorMessage, UpstreamReport},
 };
+use qd_watch_evidence::LogEntry;
 
 use crate::{
     compare,
@@ -215,7 +215,7 @@ impl<'a> Subject<'a> {
 
 /// Returns a path as one redacted line.
 pub(crate) fn quote_path(path: impl AsRef<std::path::Path>) -> String {
-    qd_host_rules::quote(&path.as_ref().to_string_lossy(), MAX_PATH_CHARS)
+    qd_watch_rules::quote(&path.as_ref().to_string_lossy(), MAX_PATH_CHARS)
 }
 
 /// Returns a path as one word of a command.

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Text, text};
-use qd_host_evidence::LoggedRequest;
-use qd_host_rules::quote;
+use qd_watch_evidence::LoggedRequest;
+use qd_watch_rules::quote;
 
 use crate::{
     logs::{ServiceLog, settings::lines_with},

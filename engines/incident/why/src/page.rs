@@ -2,7 +2,7 @@
 
 use qd_catalog::{Catalog, Marker};
 use qd_host_model::evidence::ErrorClass;
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 use serde_json::Value;
 
 use crate::{network::Response, response::header};

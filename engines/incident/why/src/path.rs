@@ -4,8 +4,8 @@ use std::time::Duration;
 
 pub(crate) use qd_diagnosis::Usage as Reason;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
-use qd_host_evidence::ServerClue;
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
+use qd_watch_evidence::ServerClue;
 use url::Url;
 
 use crate::{

@@ -103,7 +103,7 @@ impl FromStr for Target {
     type Err = TargetError;
 
     fn from_str(text: &str) -> Result<Self, TargetError> {
-        let invalid = |reason: &str| TargetError::Invalid(qd_host_rules::quote(text, 200), reason.to_owned());
+        let invalid = |reason: &str| TargetError::Invalid(qd_watch_rules::quote(text, 200), reason.to_owned());
         let port = |digits: &str| {
             let port = digits.parse().ok().filter(|port| *port > 0);
             port.ok_or_else(|| invalid("expected a port of 1-65535"))

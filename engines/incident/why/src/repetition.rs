@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use qd_core::Timestamp;
-use qd_host_evidence::LoggedRequest;
+use qd_watch_evidence::LoggedRequest;
 use url::Url;
 
 use crate::logs::ServiceLog;
@@ -58,8 +58,8 @@ fn is_same_as_ours(request: &LoggedRequest, path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use qd_host_evidence::LogEntry;
     use qd_logs_entry::Scanner;
+    use qd_watch_evidence::LogEntry;
 
     use super::*;
 

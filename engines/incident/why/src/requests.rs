@@ -7,7 +7,7 @@ use std::{
 
 use qd_core::HumanDuration;
 use qd_diagnosis::{Coverage, text};
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 use url::Url;
 
 use crate::{

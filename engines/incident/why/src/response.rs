@@ -3,7 +3,7 @@
 use qd_catalog::Role;
 use qd_core::HumanDuration;
 use qd_diagnosis::{Text, text};
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 use url::Url;
 
 use crate::{

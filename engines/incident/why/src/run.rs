@@ -69,9 +69,9 @@ pub fn investigate(question: &Question, progress: &mut dyn FnMut(&Check) -> bool
     answer.harmless_requests = results.harmless_requests;
     let rules = Redactor::configured().for_quotations();
     for window in &mut answer.facts {
-        *window = qd_diagnosis_store::redact(window, &rules);
+        *window = qd_facts::redact(window, &rules);
     }
-    if let Err(error) = qd_diagnosis_store::record(&answer.facts) {
+    if let Err(error) = qd_facts::record(&answer.facts) {
         answer.checks.push(Check {
             status: CheckStatus::Neutral,
             text: error.to_string(),
@@ -90,7 +90,7 @@ fn worst_problem(investigation: &Investigation, watch: &Watch) -> Entry {
     let began = Instant::now();
     loop {
         let scene = watch.next();
-        let is_settled = scene.sample.uptime.saturating_sub(scene.first.uptime) >= qd_host_rules::DETECTION_TIME;
+        let is_settled = scene.sample.uptime.saturating_sub(scene.first.uptime) >= qd_watch_rules::DETECTION_TIME;
         if let Some(entity) = Entry::from_worst_problem(&scene).filter(|_| is_settled) {
             investigation.noted(text!("the worst problem on this machine affects {}", &entity));
             return Entry::Services(vec![entity]);

@@ -9,8 +9,8 @@ use std::{
 use qd_core::{HumanDuration, Timestamp};
 pub(crate) use qd_diagnosis::Symptom;
 use qd_diagnosis::{Text, build, text};
-use qd_host_evidence::{LogEntry, LoggedRequest};
-use qd_host_rules::quote;
+use qd_watch_evidence::{LogEntry, LoggedRequest};
+use qd_watch_rules::quote;
 use url::Url;
 
 use crate::{

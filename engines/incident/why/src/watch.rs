@@ -7,11 +7,11 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-use qd_host::{Inspector, Tracing};
 use qd_host_model::{Sample, SocketState};
-use qd_host_rules::Detector;
 use qd_host_sampler::{likely_owners, socket_activity};
 use qd_services::ContainerNames;
+use qd_watch::{Inspector, Tracing};
+use qd_watch_rules::Detector;
 
 use crate::{investigation::now, scene::Scene};
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, ops::RangeInclusive, time::Duration};
 
 use qd_core::{Filter, Record, Schema, TimeContext, Timestamp, Value};
-use qd_diagnosis_store::{HOST_STREAM, KUBE_STREAM, ScanDepth};
+use qd_facts::{HOST_STREAM, KUBE_STREAM, ScanDepth};
 use qd_recorder::{Query, Reader, StreamSegment};
 
 use crate::replay::{Origin, Replay};
@@ -123,7 +123,7 @@ impl<'a> Recording<'a> {
         let plan = ScanPlan::new(&announcements, since, focus);
         for (stream, origin) in [(HOST_STREAM, Origin::Host), (KUBE_STREAM, Origin::Cluster)] {
             let depth = |segment: &StreamSegment| plan.depth(segment);
-            if let Err(error) = qd_diagnosis_store::scan(reader, stream, depth, |window| replay.add(origin, &window)) {
+            if let Err(error) = qd_facts::scan(reader, stream, depth, |window| replay.add(origin, &window)) {
                 self.gaps.push(format!("Cannot read the recorded facts: {error}."));
             }
         }

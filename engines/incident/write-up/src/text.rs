@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use qd_core::{HumanDuration, TimeContext, Timestamp};
-use qd_host::markdown::{code_block, code_span};
 use qd_os::text::escape_line;
 use qd_redact::Redactor;
+use qd_watch::markdown::{code_block, code_span};
 
 /// Formats a duration in whole seconds.
 pub(crate) fn duration(duration: Duration) -> String {

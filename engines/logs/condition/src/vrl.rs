@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use qd_core::filter::{Diagnostic, Level, Span};
-use qd_logs_model::{LogEvent, Value};
 use qd_logs_view::{Entry, Predicate, SharedPredicate, value_json};
-use qd_logs_vrl::Condition;
+use qd_pipeline_model::{LogEvent, Value};
+use qd_pipeline_vrl::Condition;
 use serde_json::{Map, Value as Json};
 
 /// Compiles `source`, which starts at byte `at` of the filter `text`.
@@ -108,7 +108,7 @@ fn insert(object: &mut Map<String, Json>, name: &str, value: Json) {
     if let Some((first, rest)) = name.split_once('.')
         && !first.is_empty()
         && !rest.is_empty()
-        && name.split('.').nth(qd_logs_limits::MAX_DEPTH).is_none()
+        && name.split('.').nth(qd_pipeline_limits::MAX_DEPTH).is_none()
         && let Json::Object(inner) = object.entry(first).or_insert_with(|| Json::Object(Map::new()))
     {
         return insert(inner, rest, value);

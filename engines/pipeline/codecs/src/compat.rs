@@ -4,7 +4,7 @@
 
 use std::{fs::File, io, path::Path};
 
-use qd_logs_model::Batch;
+use qd_pipeline_model::Batch;
 
 use crate::{
     Confinement, ConfinementError, DecodeOutput, EncodeReport, EventRef, PathConfinement, StreamCompression, Template,

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use flate2::write::{GzEncoder, ZlibEncoder};
-use qd_logs_config::{ConfigError, Node, NodeValue, carry, nearest};
+use qd_pipeline_config::{ConfigError, Node, NodeValue, carry, nearest};
 use serde::{Deserialize, Deserializer};
 
 /// The compression level.
@@ -162,7 +162,7 @@ impl<'de> Deserialize<'de> for Compression {
                 algorithm: s.clone(),
                 level: None,
             },
-            NodeValue::Table(_) => qd_logs_config::decode(&node).map_err(carry)?,
+            NodeValue::Table(_) => qd_pipeline_config::decode(&node).map_err(carry)?,
             _ => return Err(bad(format!("expected a name or a table, found {}", node.kind()))),
         };
         let level = table.level.unwrap_or_default();

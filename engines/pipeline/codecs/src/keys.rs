@@ -1,7 +1,7 @@
 //! Options that all sources share.
 
-use qd_logs_limits::parse_value_path;
-use qd_logs_model::BuildError;
+use qd_pipeline_limits::parse_value_path;
+use qd_pipeline_model::BuildError;
 use serde::{Deserialize, Deserializer, de};
 use vrl::path::OwnedValuePath;
 

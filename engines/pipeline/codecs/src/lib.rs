@@ -47,7 +47,7 @@ pub(crate) mod ascii_char {
 
 /// Decodes tables that have a discriminator key. serde's internally tagged enums would lose error spans.
 pub(crate) mod tagged {
-    use qd_logs_config::{ConfigError, Node, NodeValue};
+    use qd_pipeline_config::{ConfigError, Node, NodeValue};
 
     /// Returns the string value of the table's key `tag`.
     pub(crate) fn tag<'n>(node: &'n Node, tag: &'static str) -> Result<&'n str, ConfigError> {
@@ -67,7 +67,7 @@ pub(crate) mod tagged {
     pub(crate) fn unknown(node: &Node, tag: &'static str, found: &str, right: &[&str]) -> ConfigError {
         let list = right.iter().map(|e| format!("`{e}`")).collect::<Vec<_>>().join(", ");
         ConfigError::new(format!("unknown value `{found}`, expected one of {list}"))
-            .suggest(qd_logs_config::nearest(found, right.iter().copied()))
+            .suggest(qd_pipeline_config::nearest(found, right.iter().copied()))
             .at(node.get(tag).and_then(|n| n.span))
             .within(tag)
     }
@@ -85,14 +85,14 @@ pub(crate) mod tagged {
         key: &'static str,
     ) -> Result<T, ConfigError> {
         match node.get(key) {
-            Some(n) if n.value != NodeValue::Null => qd_logs_config::decode(n).map_err(|e| e.within(key)),
+            Some(n) if n.value != NodeValue::Null => qd_pipeline_config::decode(n).map_err(|e| e.within(key)),
             _ => Ok(T::default()),
         }
     }
 
     pub(crate) fn required<T: serde::de::DeserializeOwned>(node: &Node, key: &'static str) -> Result<T, ConfigError> {
         match node.get(key) {
-            Some(n) => qd_logs_config::decode(n).map_err(|e| e.within(key)),
+            Some(n) => qd_pipeline_config::decode(n).map_err(|e| e.within(key)),
             None => Err(ConfigError::new(format!("missing key `{key}`")).at(node.span)),
         }
     }

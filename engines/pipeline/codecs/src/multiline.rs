@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use qd_logs_model::BuildError;
+use qd_pipeline_model::BuildError;
 use regex::bytes::Regex;
 use serde::Deserialize;
 

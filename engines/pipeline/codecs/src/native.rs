@@ -7,7 +7,7 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, Statistic, TagValue, Tags};
+use qd_pipeline_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, Statistic, TagValue, Tags};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::SerializeMap};
 
 /// Reduces each tag to its last value and drops bare tags.

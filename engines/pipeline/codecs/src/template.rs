@@ -10,7 +10,7 @@ use chrono::{
     format::{Item, Numeric, StrftimeItems},
 };
 use parking_lot::Mutex;
-use qd_logs_model::{Batch, Lines, LogBatch, LogSchema, Metric, Rows, TagValue, Value};
+use qd_pipeline_model::{Batch, Lines, LogBatch, LogSchema, Metric, Rows, TagValue, Value};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use vrl::{
     compiler::TimeZone,
@@ -478,7 +478,7 @@ fn metric_field<'a>(m: &'a Metric, name: &str) -> Option<Cow<'a, str>> {
 /// offset only once, when a sink starts.
 pub fn timezone_offset(name: &str) -> Option<FixedOffset> {
     let now = Utc::now();
-    Some(match qd_logs_model::zone::parse(Some(name))? {
+    Some(match qd_pipeline_model::zone::parse(Some(name))? {
         TimeZone::Local => now.with_timezone(&chrono::Local).offset().fix(),
         TimeZone::Named(tz) => now.with_timezone(&tz).offset().fix(),
     })
@@ -526,12 +526,12 @@ impl UnsignedIntTemplate {
 
 impl<'de> Deserialize<'de> for UnsignedIntTemplate {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let node = qd_logs_config::Node::deserialize(deserializer)?;
+        let node = qd_pipeline_config::Node::deserialize(deserializer)?;
         match &node.value {
-            qd_logs_config::NodeValue::Int(i) => u64::try_from(*i)
+            qd_pipeline_config::NodeValue::Int(i) => u64::try_from(*i)
                 .map(UnsignedIntTemplate::Number)
                 .map_err(|_| D::Error::custom("expected a non-negative integer")),
-            qd_logs_config::NodeValue::String(s) => UnsignedIntTemplate::parse(s).map_err(D::Error::custom),
+            qd_pipeline_config::NodeValue::String(s) => UnsignedIntTemplate::parse(s).map_err(D::Error::custom),
             _ => Err(D::Error::custom(format!(
                 "expected an integer or a template, found {}",
                 node.kind()

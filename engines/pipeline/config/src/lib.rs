@@ -2,7 +2,7 @@
 //!
 //! A [`Node`] is one value of a TOML, YAML or JSON file, with its span. [`decode`] deserializes a node into any serde
 //! type. Unknown keys, wrong types and missing keys become a [`ConfigError`] with a span and the closest valid key.
-//! This crate has no component types; those are defined in `qd-logs-model`.
+//! This crate has no component types; those are defined in `qd-pipeline-model`.
 //!
 //! [`load`] reads files, globs and directories into a [`Config`] as Vector 0.58 does. [`resolve`] connects its
 //! components into a [`Graph`]. [`Files::render`] displays an error with its source line.

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use qd_kube_client::ListQuery;
-use qd_logs_local::sources::{
+use qd_pipeline_local::sources::{
     file::config::{FileConfig, Fingerprint, InternalMetricsOptions, ReadFrom},
     keys::OptionalPath,
 };
-use qd_logs_model::BuildError;
+use qd_pipeline_model::BuildError;
 use serde::Deserialize;
 
 const NODE_NAME_VARIABLE: &str = "VECTOR_SELF_NODE_NAME";

@@ -12,8 +12,10 @@ use chrono::Utc;
 use glob::{MatchOptions, Pattern};
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_local::sources::{file::Extension, keys::OptionalPath};
-use qd_logs_model::{BuildError, Context, Delivery, Finalizers, Lines, LogBatch, LogEvent, Value, telemetry::Intent};
+use qd_pipeline_local::sources::{file::Extension, keys::OptionalPath};
+use qd_pipeline_model::{
+    BuildError, Context, Delivery, Finalizers, Lines, LogBatch, LogEvent, Value, telemetry::Intent,
+};
 
 use crate::{
     config::{KubernetesLogsConfig, OversizedAction, kubernetes_field},

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use qd_logs_local::sources::long_json;
+use qd_pipeline_local::sources::long_json;
 use serde::Deserialize;
 
 /// The size at which Docker splits a message.

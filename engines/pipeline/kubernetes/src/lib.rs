@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_kube_client::{Client, ClientConfig};
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, OutputPort, Shutdown, Source, SourceConfig,
     SourceOut,
 };
@@ -38,7 +38,7 @@ impl SourceConfig for KubernetesLogsConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             let (queries, file_config) = (self.queries()?, self.file_config()?);
-            if qd_logs_model::zone::parse(self.timezone.as_deref()).is_none() {
+            if qd_pipeline_model::zone::parse(self.timezone.as_deref()).is_none() {
                 return Err(BuildError::at(
                     "timezone",
                     "unknown time zone: expected `local` or a name such as Europe/Paris",

@@ -10,7 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_kube_client::{Client, Watch, WatchEvent};
-use qd_logs_model::Context;
+use qd_pipeline_model::Context;
 use serde::Deserialize;
 
 use crate::config::Queries;

@@ -5,7 +5,7 @@ use std::{error::Error, io::Write, sync::Arc, sync::atomic::AtomicBool};
 
 use bytes::Bytes;
 use memchr::memchr_iter;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, Context, DocsBuilder, Finalizers, Globals, Inlet, InternalLog, LogBatch, LogSchema, Rows,
     SinkInput, Telemetry, component::ProxySettings,
 };
@@ -60,7 +60,7 @@ fn batches(block: &Bytes) -> Vec<Batch> {
         start = last + 1;
         all.push(Batch::Logs(LogBatch {
             rows: Rows::Docs(docs.take()),
-            kind: qd_logs_model::EventKind::Log,
+            kind: qd_pipeline_model::EventKind::Log,
             finalizers: Finalizers::none(),
         }));
     }
@@ -74,7 +74,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let rounds = args.next().map_or(Ok(10), |r| r.parse())?;
     let batches = batches(&Bytes::from(std::fs::read(input)?));
     let events = batches.iter().map(Batch::len).sum::<usize>() * rounds;
-    let catalog = qd_logs_local::catalog();
+    let catalog = qd_pipeline_local::catalog();
     let entry = catalog
         .sinks
         .iter()

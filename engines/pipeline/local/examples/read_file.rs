@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BoxFuture, Context, Globals, InternalLog, LogSchema, Outlet, PipelineClosed, Shutdown, SourceOut, Telemetry,
 };
 use rustix::time::{ClockId, clock_gettime};
@@ -57,7 +57,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         aborted: Arc::default(),
     };
     let node = Node::from(serde_json::json!({"include": [path]}));
-    let entry = qd_logs_local::sources::file::entry();
+    let entry = qd_pipeline_local::sources::file::entry();
     let config = (entry.parse)(&node)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

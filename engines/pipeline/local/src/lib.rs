@@ -4,7 +4,7 @@ pub mod pane;
 pub mod sinks;
 pub mod sources;
 
-use qd_logs_model::Catalog;
+use qd_pipeline_model::Catalog;
 
 /// Returns the catalog of this crate's components.
 pub fn catalog() -> Catalog {

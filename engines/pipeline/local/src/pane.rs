@@ -6,7 +6,7 @@
 //!
 //! ```
 //! use qd_core::{Overflow, Record, Severity, SourceId};
-//! use qd_logs_local::pane::Hub;
+//! use qd_pipeline_local::pane::Hub;
 //!
 //! let hub = Hub::new();
 //! let mut reader = hub.subscribe("vm-1", 1000, Overflow::DropOldest);
@@ -23,7 +23,7 @@ use std::{
 use chrono::{DateTime, Utc};
 use parking_lot::RwLock;
 use qd_core::{Instant, Overflow, Receiver, Record, Severity, SourceId, Timestamp};
-use qd_logs_model::{LogSchema, Value};
+use qd_pipeline_model::{LogSchema, Value};
 
 /// The maximum number of channels in use per hub. Further names get an unregistered channel that is not shared.
 pub const MAX_CHANNELS: usize = 4096;

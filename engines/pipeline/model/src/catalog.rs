@@ -1,6 +1,6 @@
 //! The registry of component types, by `type` name.
 
-use qd_logs_config::{ConfigError, Node, decode};
+use qd_pipeline_config::{ConfigError, Node, decode};
 use serde::de::DeserializeOwned;
 
 use crate::{SinkConfig, SourceConfig, TransformConfig};

@@ -5,7 +5,7 @@
 //! ([`LogEvent`]s). A component that cannot use a cheap representation converts the batch to values.
 //!
 //! A component is a [`Source`], [`Transform`] or [`Sink`], built from its [`SourceConfig`], [`TransformConfig`] or
-//! [`SinkConfig`], which the [`Catalog`] finds by `type` name. `qd-logs` connects and runs components. This crate must
+//! [`SinkConfig`], which the [`Catalog`] finds by `type` name. `qd-pipeline` connects and runs components. This crate must
 //! not depend on it, nor on any particular component.
 
 pub mod batch;

@@ -296,7 +296,7 @@ impl InternalLog {
         }
     }
 
-    /// Logs an event, and also sends it to `tracing` with target `qd_logs`.
+    /// Logs an event, and also sends it to `tracing` with target `qd_pipeline`.
     pub fn emit(&self, severity: Severity, message: impl Into<String>, fields: Vec<(&'static str, Value)>) {
         let message = message.into();
         let component = &*self.component;

@@ -8,8 +8,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use prost::Message;
-use qd_logs_codecs::Compression;
-use qd_logs_model::Delivery;
+use qd_pipeline_codecs::Compression;
+use qd_pipeline_model::Delivery;
 use reqwest::Url;
 
 use crate::{

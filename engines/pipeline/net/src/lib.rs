@@ -14,7 +14,7 @@ mod sinks;
 mod sources;
 mod wire;
 
-use qd_logs_model::Catalog;
+use qd_pipeline_model::Catalog;
 
 fn default_true() -> bool {
     true

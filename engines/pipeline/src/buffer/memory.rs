@@ -12,8 +12,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_config::common::MemoryBound;
-use qd_logs_model::{Batch, Delivery, LogBatch, MetricBatch};
+use qd_pipeline_config::common::MemoryBound;
+use qd_pipeline_model::{Batch, Delivery, LogBatch, MetricBatch};
 use tokio::sync::Notify;
 
 use super::{Offer, StageStats};

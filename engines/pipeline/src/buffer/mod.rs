@@ -19,8 +19,8 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use qd_logs_config::common::{BufferConfig, BufferStage, WhenFull};
-use qd_logs_model::{
+use qd_pipeline_config::common::{BufferConfig, BufferStage, WhenFull};
+use qd_pipeline_model::{
     Batch, BoxFuture, Counter, Delivery, Gauge, InternalLog, LogBatch, Rows, Telemetry, batch::value_size,
     telemetry::Intent,
 };

@@ -13,7 +13,7 @@ use std::{
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use qd_core::{Severity, WatchCell};
-use qd_logs_model::{BoxFuture, BuildError, BuiltSink, Context, Sink, Source, Telemetry, blocking};
+use qd_pipeline_model::{BoxFuture, BuildError, BuiltSink, Context, Sink, Source, Telemetry, blocking};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
@@ -180,9 +180,9 @@ impl Core {
 }
 
 fn with_proxy(
-    globals: &Arc<qd_logs_model::Globals>,
-    proxy: &Arc<qd_logs_model::ProxySettings>,
-) -> Arc<qd_logs_model::Globals> {
+    globals: &Arc<qd_pipeline_model::Globals>,
+    proxy: &Arc<qd_pipeline_model::ProxySettings>,
+) -> Arc<qd_pipeline_model::Globals> {
     if globals.proxy == *proxy {
         return globals.clone();
     }
@@ -267,7 +267,7 @@ pub(super) async fn load_tables(plan: &Arc<Plan>) -> Result<LoadedTables, Error>
 }
 
 /// Boxed, so that the pipeline's tasks are compiled once, here, and not in each crate that awaits this.
-pub(super) fn start(plan: Plan, options: Options) -> qd_logs_model::BoxFuture<'static, Result<Pipeline, Error>> {
+pub(super) fn start(plan: Plan, options: Options) -> qd_pipeline_model::BoxFuture<'static, Result<Pipeline, Error>> {
     Box::pin(build_and_start(plan, options))
 }
 

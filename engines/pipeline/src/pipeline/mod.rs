@@ -18,7 +18,7 @@ use std::{
 use indexmap::IndexMap;
 use parking_lot::{Mutex, RwLock};
 use qd_core::{Severity, WatchCell};
-use qd_logs_model::{InternalLog, Telemetry};
+use qd_pipeline_model::{InternalLog, Telemetry};
 use tokio::{
     runtime::Handle,
     sync::{Notify, watch},

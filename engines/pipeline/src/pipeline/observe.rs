@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use qd_logs_model::{Labels, telemetry::Reading};
+use qd_pipeline_model::{Labels, telemetry::Reading};
 
 use super::{Core, RunningSink, Status};
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 use futures::FutureExt;
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, ComponentError, Delivery, Finalizers, Outlet, PipelineClosed, Shutdown, Sink, SinkInput, Source,
     SourceOut,
 };
@@ -211,7 +211,7 @@ impl Core {
         sink: Box<dyn Sink>,
         entry: &Arc<BufferIn>,
         out: Arc<tokio::sync::Mutex<BufferOut>>,
-        telemetry: qd_logs_model::Telemetry,
+        telemetry: qd_pipeline_model::Telemetry,
     ) -> RunningSink {
         let control = Arc::new(SinkControl::new(&telemetry));
         let (end, ended) = watch::channel(false);

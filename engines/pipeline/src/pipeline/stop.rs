@@ -48,7 +48,7 @@ pub(super) async fn stop(core: &Arc<Core>, deadline: Duration) -> StopReport {
 
 fn cut_off(core: &Arc<Core>) {
     // Set the flag first, so that events dropped from here on are reported as undelivered.
-    qd_logs_model::component::abort(&core.aborted);
+    qd_pipeline_model::component::abort(&core.aborted);
     let mut report = StopReport::default();
     let running = core.running.lock();
     for (id, source) in &running.sources {
@@ -58,7 +58,7 @@ fn cut_off(core: &Arc<Core>) {
     }
     let draining = running.draining.iter().map(|(id, s)| (id, s));
     for (id, sink) in running.sinks.iter().chain(draining) {
-        qd_logs_model::component::abort(&sink.control.aborted);
+        qd_pipeline_model::component::abort(&sink.control.aborted);
         if *sink.ended.borrow() {
             continue;
         }
@@ -72,7 +72,7 @@ fn cut_off(core: &Arc<Core>) {
         if lost > 0 {
             report.lost.push((id.to_string(), lost));
             sink.telemetry
-                .discarded(lost, qd_logs_model::telemetry::Intent::Unintended);
+                .discarded(lost, qd_pipeline_model::telemetry::Intent::Unintended);
         }
         if fill.on_disk > 0 {
             report.kept.push((id.to_string(), fill.on_disk));

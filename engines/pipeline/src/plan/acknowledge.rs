@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, path::Path, sync::Arc};
 
-use qd_logs_config::{Config, ConfigError, common::Acknowledgements};
+use qd_pipeline_config::{Config, ConfigError, common::Acknowledgements};
 use rustix::fs::{Access, access};
 
 use super::{Inputs, Plan, SourcePlan};
@@ -11,7 +11,7 @@ type Ids = HashSet<Arc<str>>;
 
 fn own_setting(source: &SourcePlan) -> Option<bool> {
     let node = source.common.node.get("acknowledgements")?;
-    qd_logs_config::decode::<Acknowledgements>(node).ok()?.enabled
+    qd_pipeline_config::decode::<Acknowledgements>(node).ok()?.enabled
 }
 
 fn producers(inputs: &Inputs) -> impl Iterator<Item = Arc<str>> {

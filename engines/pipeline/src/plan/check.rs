@@ -6,8 +6,8 @@ use std::{
 };
 
 use indexmap::IndexMap;
-use qd_logs_config::ConfigError;
-use qd_logs_model::{EventKind, InputKinds, Resource};
+use qd_pipeline_config::ConfigError;
+use qd_pipeline_model::{EventKind, InputKinds, Resource};
 
 use super::{Inputs, OutputId, Plan, TransformPlan};
 

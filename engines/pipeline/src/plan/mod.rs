@@ -10,11 +10,11 @@ mod read;
 use std::{collections::HashSet, fmt, sync::Arc};
 
 use indexmap::IndexMap;
-use qd_logs_config::{
+use qd_pipeline_config::{
     ComponentSpec, Config, ConfigError, Node, Role,
     common::{BufferConfig, Healthcheck},
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     BuildError, Catalog, EventKind, Globals, OutputPort, ProxySettings, SinkConfig, SourceConfig, TransformConfig,
 };
 
@@ -48,8 +48,8 @@ impl fmt::Display for OutputId {
     }
 }
 
-impl From<&qd_logs_config::OutputId> for OutputId {
-    fn from(id: &qd_logs_config::OutputId) -> OutputId {
+impl From<&qd_pipeline_config::OutputId> for OutputId {
+    fn from(id: &qd_pipeline_config::OutputId) -> OutputId {
         OutputId {
             component: Arc::from(id.component.as_str()),
             port: id.port.as_deref().map(Arc::from),
@@ -239,11 +239,11 @@ impl Plan {
                 Err(more) => errors.extend(more.into_iter().map(|e| place(config, e))),
             }
         }
-        plan.warnings = qd_logs_config::limit_errors(plan.warnings);
+        plan.warnings = qd_pipeline_config::limit_errors(plan.warnings);
         if errors.is_empty() {
             Ok(plan)
         } else {
-            Err(qd_logs_config::limit_errors(errors))
+            Err(qd_pipeline_config::limit_errors(errors))
         }
     }
 
@@ -262,7 +262,7 @@ impl Plan {
             };
             Ok(outputs.unwrap_or_default().into_iter().map(|o| o.name).collect())
         };
-        let graph = match qd_logs_config::resolve(config, &ports) {
+        let graph = match qd_pipeline_config::resolve(config, &ports) {
             Ok(graph) => graph,
             Err(found) => {
                 errors.extend(found);

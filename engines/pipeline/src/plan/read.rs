@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use qd_logs_config::{ComponentSpec, Config, ConfigError, Node, Role, Span, nearest};
-use qd_logs_model::{Catalog, Globals, LogSchema, ProxySettings};
+use qd_pipeline_config::{ComponentSpec, Config, ConfigError, Node, Role, Span, nearest};
+use qd_pipeline_model::{Catalog, Globals, LogSchema, ProxySettings};
 use vrl::path::OwnedValuePath;
 
 use super::{ComponentPlan, TransformPlan};
@@ -77,7 +77,7 @@ fn unknown_type(spec: &ComponentSpec, known: impl Iterator<Item = &'static str>)
 }
 
 pub(super) fn parse<T: ?Sized>(
-    entries: &[qd_logs_model::Entry<T>],
+    entries: &[qd_pipeline_model::Entry<T>],
     spec: &ComponentSpec,
     errors: &mut Vec<ConfigError>,
 ) -> Option<Arc<T>> {
@@ -121,7 +121,7 @@ pub(super) fn place(config: &Config, error: ConfigError) -> ConfigError {
     error.at(span)
 }
 
-pub(super) fn proxy(p: &qd_logs_config::common::ProxyConfig) -> Arc<ProxySettings> {
+pub(super) fn proxy(p: &qd_pipeline_config::common::ProxyConfig) -> Arc<ProxySettings> {
     Arc::new(ProxySettings {
         enabled: p.enabled,
         http: p.http.clone(),
@@ -137,7 +137,7 @@ pub(crate) fn globals_of(config: &Config, errors: &mut Vec<ConfigError>) -> Glob
             return None;
         }
         // Event paths are often written with a leading dot.
-        match qd_logs_limits::parse_value_path(text.strip_prefix('.').unwrap_or(text)) {
+        match qd_pipeline_limits::parse_value_path(text.strip_prefix('.').unwrap_or(text)) {
             Ok(path) => Some(path),
             Err(cause) => {
                 let mut e = ConfigError::new(format!("invalid field path `{text}`: {cause}"));

@@ -2,9 +2,9 @@
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
-use qd_logs::{Options, Pipeline, Plan, facade};
-use qd_logs_config::{Format, LoadOptions, load_text};
-use qd_logs_model::InternalEvent;
+use qd_pipeline::{Options, Pipeline, Plan, facade};
+use qd_pipeline_config::{Format, LoadOptions, load_text};
+use qd_pipeline_model::InternalEvent;
 use serde_json::{Value as Json, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

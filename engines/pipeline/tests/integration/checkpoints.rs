@@ -2,8 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
-use qd_logs::{Options, Pipeline, Plan, facade};
-use qd_logs_config::{Format, LoadOptions, load_text};
+use qd_pipeline::{Options, Pipeline, Plan, facade};
+use qd_pipeline_config::{Format, LoadOptions, load_text};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@ use qd_core::{
     EngineHandle, EngineState, Overflow, RealClock, SourceId, Supervisor,
     supervise::{Handle, Policy, Restart},
 };
-use qd_logs::{
+use qd_pipeline::{
     TapRequest,
     engine::{Command, ConfigPath, EngineConfig, LoadOptions, LogsEngine, Origin, Reply, record_of},
 };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use qd_core::Severity;
-use qd_logs::{Options, Pipeline, Plan, facade};
-use qd_logs_config::{Format, LoadOptions, load_text};
+use qd_pipeline::{Options, Pipeline, Plan, facade};
+use qd_pipeline_config::{Format, LoadOptions, load_text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_logs_do_not_feed_on_themselves() {

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, checked, plan, until};
 use proptest::prelude::*;
-use qd_logs::{Error, Options, Pipeline, Plan, TapRequest};
-use qd_logs_model::{Delivery, Resource};
+use qd_pipeline::{Error, Options, Pipeline, Plan, TapRequest};
+use qd_pipeline_model::{Delivery, Resource};
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread()

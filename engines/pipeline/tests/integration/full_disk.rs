@@ -3,8 +3,8 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
-use qd_logs::{Options, Pipeline, facade};
-use qd_logs_config::{Format, LoadOptions, load_text};
+use qd_pipeline::{Options, Pipeline, facade};
+use qd_pipeline_config::{Format, LoadOptions, load_text};
 
 /// A file system in memory.
 struct TempMount(tempfile::TempDir);
@@ -38,7 +38,7 @@ impl Drop for TempMount {
 
 async fn start(config: &str) -> Pipeline {
     let loaded = load_text("c.yaml", config, Format::Yaml, &LoadOptions::default()).unwrap();
-    let plan = qd_logs::Plan::new(&loaded.config, &facade::full_catalog()).unwrap();
+    let plan = qd_pipeline::Plan::new(&loaded.config, &facade::full_catalog()).unwrap();
     Pipeline::start(plan, Options::default()).await.unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs`.
+//! The integration tests of `qd-pipeline`.
 
 #![allow(
     clippy::expect_used,

@@ -5,8 +5,8 @@ use std::sync::{Arc, atomic::Ordering};
 
 use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, checked, plan, until};
 use proptest::prelude::*;
-use qd_logs::{Error, Options, Pipeline};
-use qd_logs_model::{Delivery, Resource};
+use qd_pipeline::{Error, Options, Pipeline};
+use qd_pipeline_model::{Delivery, Resource};
 
 /// One random configuration: the transforms between source and sink, and the extra sinks.
 #[derive(Debug, Clone)]

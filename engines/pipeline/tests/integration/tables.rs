@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use qd_logs::{Options, Pipeline, Plan, facade, run_tests};
-use qd_logs_config::{Config, Format, LoadOptions, load_text};
+use qd_pipeline::{Options, Pipeline, Plan, facade, run_tests};
+use qd_pipeline_config::{Config, Format, LoadOptions, load_text};
 
 fn read(text: &str) -> Config {
     let options = LoadOptions {

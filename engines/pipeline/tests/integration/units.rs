@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-use qd_logs::{TestResult, facade, run_tests};
-use qd_logs_config::{LoadOptions, load_text};
+use qd_pipeline::{TestResult, facade, run_tests};
+use qd_pipeline_config::{LoadOptions, load_text};
 
 fn results(text: &str) -> Vec<TestResult> {
     let options = LoadOptions {

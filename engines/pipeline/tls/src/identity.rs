@@ -2,8 +2,8 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::BuildError;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 
 use super::{certificates, is_pem, read};

@@ -9,8 +9,8 @@ mod pem;
 
 use std::{path::Path, sync::Arc};
 
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::BuildError;
 use qd_tls::{ClientAuth, ServerVerifier, SetupError};
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore, ServerConfig,

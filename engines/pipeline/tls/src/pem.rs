@@ -1,8 +1,8 @@
 //! A client's certificates and key as PEM, for a library that builds its own TLS configuration.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::BuildError;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The contents of the files that TLS options name.

@@ -8,7 +8,7 @@ use std::{path::PathBuf, process::Command, sync::Arc};
 
 use certs::{Authority, Leaf};
 use pkcs8::{PrivateKeyInfoRef, pkcs5::pbes2::Parameters};
-use qd_logs_config::common::TlsConfig;
+use qd_pipeline_config::common::TlsConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -32,7 +32,7 @@ fn trusting(authority: &Authority) -> TlsConfig {
     }
 }
 
-fn error_text<T>(result: Result<T, qd_logs_model::BuildError>) -> String {
+fn error_text<T>(result: Result<T, qd_pipeline_model::BuildError>) -> String {
     match result {
         Ok(_) => panic!("it was taken"),
         Err(e) => format!("{}: {}", e.path.join("."), e.message),
@@ -41,9 +41,13 @@ fn error_text<T>(result: Result<T, qd_logs_model::BuildError>) -> String {
 
 /// Performs a handshake and one exchange. Returns the negotiated protocol, or the errors of both sides.
 async fn shake(server: &TlsConfig, client: &TlsConfig, host: &str) -> Result<Option<Vec<u8>>, String> {
-    let acceptor = TlsAcceptor::from(qd_logs_tls::server(Some(server), &["h2", "http/1.1"]).unwrap().unwrap());
-    let connector = TlsConnector::from(Arc::new(qd_logs_tls::client(Some(client), &["http/1.1"]).unwrap()));
-    let name = qd_logs_tls::server_name(client, host).unwrap();
+    let acceptor = TlsAcceptor::from(
+        qd_pipeline_tls::server(Some(server), &["h2", "http/1.1"])
+            .unwrap()
+            .unwrap(),
+    );
+    let connector = TlsConnector::from(Arc::new(qd_pipeline_tls::client(Some(client), &["http/1.1"]).unwrap()));
+    let name = qd_pipeline_tls::server_name(client, host).unwrap();
     let (ours, theirs) = tokio::io::duplex(64 * 1024);
     let serve = async move {
         let mut stream = acceptor.accept(theirs).await?;
@@ -244,9 +248,9 @@ async fn encrypted_keys_open_with_their_password() {
         shake(&with(key.clone(), Some("open sesame")), &trusting(&good), "logs.test")
             .await
             .unwrap();
-        let none = error_text(qd_logs_tls::server(Some(&with(key.clone(), None)), &[]));
+        let none = error_text(qd_pipeline_tls::server(Some(&with(key.clone(), None)), &[]));
         assert!(none.contains("key_pass") && none.contains("to its password"), "{none}");
-        let wrong = error_text(qd_logs_tls::server(Some(&with(key, Some("sesame"))), &[]));
+        let wrong = error_text(qd_pipeline_tls::server(Some(&with(key, Some("sesame"))), &[]));
         assert!(
             wrong.contains("key_pass") && wrong.contains("wrong password"),
             "{wrong}"
@@ -268,7 +272,7 @@ async fn encrypted_keys_open_with_their_password() {
             "-----BEGIN ENCRYPTED PRIVATE KEY-----\n-----END ENCRYPTED PRIVATE KEY-----",
         ),
     ] {
-        let error = error_text(qd_logs_tls::server(
+        let error = error_text(qd_pipeline_tls::server(
             Some(&with(file(name, broken.as_bytes()), Some("x"))),
             &[],
         ));
@@ -283,7 +287,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
     let server = |f: &dyn Fn(&mut TlsConfig)| {
         let mut o = serving(&one);
         f(&mut o);
-        error_text(qd_logs_tls::server(Some(&o), &[]))
+        error_text(qd_pipeline_tls::server(Some(&o), &[]))
     };
     let absent = PathBuf::from("/nowhere/at/all");
     for (error, wanted) in [
@@ -304,12 +308,16 @@ fn what_can_not_be_used_is_refused_by_its_option() {
     ] {
         assert!(error.contains(wanted), "{wanted}: {error}");
     }
-    let client = |o: &TlsConfig| error_text(qd_logs_tls::client(Some(o), &[]));
+    let client = |o: &TlsConfig| error_text(qd_pipeline_tls::client(Some(o), &[]));
     let mut o = trusting(&good);
     o.server_name = Some("no name".to_owned());
     assert!(client(&o).contains("tls.server_name"));
-    assert!(qd_logs_tls::server(None, &[]).unwrap().is_none());
-    assert!(qd_logs_tls::server(Some(&TlsConfig::default()), &[]).unwrap().is_none());
+    assert!(qd_pipeline_tls::server(None, &[]).unwrap().is_none());
+    assert!(
+        qd_pipeline_tls::server(Some(&TlsConfig::default()), &[])
+            .unwrap()
+            .is_none()
+    );
 }
 
 /// Uses keys written by OpenSSL itself.
@@ -362,7 +370,7 @@ async fn keys_that_openssl_encrypts() {
     openssl("ec -in plain.pem -out sec1.pem");
     shake(&with("sec1.pem"), &trusting(&good), "logs.test").await.unwrap();
     openssl("ec -in plain.pem -out legacy.pem -aes256 -passout pass:p\u{e4}ss");
-    let legacy = error_text(qd_logs_tls::server(Some(&with("legacy.pem")), &[]));
+    let legacy = error_text(qd_pipeline_tls::server(Some(&with("legacy.pem")), &[]));
     assert!(legacy.contains("openssl pkcs8 -topk8"), "{legacy}");
     openssl("pkcs12 -export -in crt.pem -inkey plain.pem -out both.p12 -passout pass:p\u{e4}ss");
     let archive = TlsConfig {
@@ -370,7 +378,7 @@ async fn keys_that_openssl_encrypts() {
         key_file: None,
         ..with("plain.pem")
     };
-    let archive = error_text(qd_logs_tls::server(Some(&archive), &[]));
+    let archive = error_text(qd_pipeline_tls::server(Some(&archive), &[]));
     assert!(
         archive.contains("tls.crt_file") && archive.contains("PKCS #12 archives are not supported"),
         "{archive}"

@@ -5,8 +5,8 @@ use std::{hint::black_box, sync::Arc};
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use qd_logs_model::{Batch, Line, Lines, LogBatch, LogEvent, Origin, Rows, Value};
-use qd_logs_vrl::{
+use qd_pipeline_model::{Batch, Line, Lines, LogBatch, LogEvent, Origin, Rows, Value};
+use qd_pipeline_vrl::{
     Condition, Program,
     fast::{Part, Plan},
     program::Options,
@@ -169,7 +169,7 @@ fn benches(c: &mut Criterion) {
         g.finish();
     }
 
-    let telemetry = qd_logs_model::Telemetry::new();
+    let telemetry = qd_pipeline_model::Telemetry::new();
     let mut g = c.benchmark_group("condition/600");
     g.throughput(Throughput::Elements(600));
     for source in [

@@ -2,7 +2,7 @@
 
 #![allow(missing_docs, reason = "each deprecation note names the replacement")]
 
-use qd_logs_model::Globals;
+use qd_pipeline_model::Globals;
 
 use crate::program::Options;
 

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use qd_logs_config::{Node, NodeValue};
-use qd_logs_model::{Batch, BuildError, EventKind, Globals, LogBatch, LogEvent, Metadata, Metric, Telemetry, Value};
+use qd_pipeline_config::{Node, NodeValue};
+use qd_pipeline_model::{
+    Batch, BuildError, EventKind, Globals, LogBatch, LogEvent, Metadata, Metric, Telemetry, Value,
+};
 
 use crate::{
     Program, RunError, TagMode,
@@ -88,7 +90,7 @@ impl Condition {
     /// VRL's diagnostics, and programs that don't return a boolean.
     pub fn vrl(source: &str) -> Result<Condition, BuildError> {
         let program = Program::compile_condition(source).map_err(|e| BuildError::new(e.0))?;
-        let native = qd_logs_limits::with_compiler_stack(|| Test::recognise(source));
+        let native = qd_pipeline_limits::with_compiler_stack(|| Test::recognise(source));
         Ok(Condition(Arc::new(Kind::Vrl(Box::new(Vrl { program, native })))))
     }
 
@@ -142,7 +144,7 @@ impl Condition {
             return answer;
         }
         let result = match &batch.rows {
-            qd_logs_model::Rows::Events(events) => match events.get(i) {
+            qd_pipeline_model::Rows::Events(events) => match events.get(i) {
                 Some(e) => self.try_check(e, batch.kind),
                 None => Ok(false),
             },

@@ -5,7 +5,7 @@ use vrl::{diagnostic::Label, prelude::*, stdlib::ToUnixTimestamp};
 use crate::enrichment;
 
 pub(crate) fn all() -> Vec<Box<dyn Function>> {
-    let mut all = qd_logs_codecs::vrl_functions();
+    let mut all = qd_pipeline_codecs::vrl_functions();
     all.push(Box::new(Secret::Get));
     all.push(Box::new(Secret::Set));
     all.push(Box::new(Secret::Remove));

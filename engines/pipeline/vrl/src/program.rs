@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use qd_logs_limits::{compile, with_compiler_stack};
-use qd_logs_model::{Globals, LogEvent, Metric, Value};
+use qd_pipeline_limits::{compile, with_compiler_stack};
+use qd_pipeline_model::{Globals, LogEvent, Metric, Value};
 use vrl::{
     compiler::{
         CompileConfig, ExpressionError, Target, TimeZone, TypeState,
@@ -100,7 +100,7 @@ fn render(source: &str, diagnostics: DiagnosticList) -> String {
 
 /// Parses a time zone name as VRL does: a tz database name or `local`.
 pub fn timezone(name: Option<&str>) -> Result<TimeZone, String> {
-    qd_logs_model::zone::parse(name).ok_or_else(|| {
+    qd_pipeline_model::zone::parse(name).ok_or_else(|| {
         let name = name.unwrap_or_default();
         format!("unknown time zone `{name}`: expected a tz database name or `local`")
     })
@@ -206,7 +206,7 @@ impl Program {
 
     /// Runs on any target, with a runtime whose variables are kept.
     pub(crate) fn resolve(&self, runtime: &mut Runtime, target: &mut dyn Target) -> Result<Value, RunError> {
-        qd_logs_limits::run(runtime, target, &self.program, &self.timezone).map_err(RunError::from)
+        qd_pipeline_limits::run(runtime, target, &self.program, &self.timezone).map_err(RunError::from)
     }
 
     /// Runs on a log event; the result is that of the last expression. The event keeps what was written before an error.

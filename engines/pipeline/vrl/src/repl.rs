@@ -1,6 +1,6 @@
 //! The read–eval–print loop of `qd logs vrl`, without the terminal.
 
-use qd_logs_model::{LogEvent, Value};
+use qd_pipeline_model::{LogEvent, Value};
 use vrl::compiler::{CompileConfig, TypeState, runtime::Runtime};
 
 use crate::{CompileError, Program, functions, target::LogTarget};
@@ -69,7 +69,7 @@ impl Repl {
         let program = Program::with(line, self.zone.as_deref(), &self.state, &config).map_err(|CompileError(e)| e)?;
         let result = program.resolve(&mut self.runtime, &mut LogTarget(&mut self.event));
         // Assignments made before an error persist, so keep their types too.
-        self.state = qd_logs_limits::with_compiler_stack(|| program.inner().final_type_info().state);
+        self.state = qd_pipeline_limits::with_compiler_stack(|| program.inner().final_type_info().state);
         result.map(Some).map_err(|e| e.message)
     }
 }

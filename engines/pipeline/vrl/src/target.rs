@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
-use qd_logs_model::{LogEvent, Metadata, Metric, MetricKind, MetricValue, TagValue, Value};
+use qd_pipeline_model::{LogEvent, Metadata, Metric, MetricKind, MetricValue, TagValue, Value};
 use vrl::{
     compiler::{SecretTarget, Target},
     path::{OwnedTargetPath, OwnedValuePath, PathPrefix},

@@ -67,7 +67,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     options.targets.extend(targets.split_whitespace().map(str::to_owned));
     config.request = BuildRequest::new(options, base_dir(spec).join(option(spec, "path").unwrap_or(".")));
     config.request.has_terminal = true;
-    config.diagnostics = context.share(|| Ok(qd_diagnostics::Store::default()))?;
+    config.diagnostics = context.share(|| Ok(qd_compiler_messages::Store::default()))?;
     let socket = option(spec, "socket")
         .filter(|name| !name.contains('/'))
         .zip(context.session.sockets.as_ref());

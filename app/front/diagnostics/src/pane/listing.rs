@@ -9,8 +9,8 @@ use std::{
     sync::Arc,
 };
 
+use qd_compiler_messages::{Entry, Set, SetState, Snapshot};
 use qd_core::{Fields, Filter};
-use qd_diagnostics::{Entry, Set, SetState, Snapshot};
 use qd_kit::{Row, RowSource, format::filter_value};
 use qd_ui::Role;
 

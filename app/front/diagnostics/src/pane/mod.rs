@@ -9,11 +9,11 @@ use std::{
     sync::{Arc, mpsc},
 };
 
+use qd_compiler_messages::{Diagnostic, Entry, SetState, Snapshot, Store};
 use qd_core::{
     Filter, Wake, WakeGuard, WatchCell,
     filter::FieldType::{Keyword, Number, Text},
 };
-use qd_diagnostics::{Diagnostic, Entry, SetState, Snapshot, Store};
 use qd_kit::{
     ActionSpec, Choice, Column, Detail, Field, FieldKind, FilterPrompt, InputError, Line, RowSource, Tab, View, format,
     guard::Access, line,

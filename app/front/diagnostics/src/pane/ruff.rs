@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
+use qd_compiler_messages::{Diagnostic, Store};
 use qd_core::{
     Engine, SourceId,
     supervise::{PendingReply, Policy},
 };
-use qd_diagnostics::{Diagnostic, Store};
 use qd_kit::{ActionSpec, Confirm, Detail, Line, format::plural, line};
 use qd_lint::{FixKind, FixScope, LintCommand, LintConfig, LintEngine, LintReply, Preview};
 use qd_mux::PaneSpec;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use qd_diagnostics::Diagnostic;
+use qd_compiler_messages::Diagnostic;
 use qd_kit::{Line, editor_at, line};
 use qd_mux::{OnExit, PaneSpec};
 use qd_pane::{PaneEvent, view::new_pane};

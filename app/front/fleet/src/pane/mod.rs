@@ -18,7 +18,7 @@ use crate::cli::args::parse_timeout;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded("fleet", "many hosts at once, through ssh", open);
-    kind.facts = Some(qd_diagnosis_store::FLEET_STREAM);
+    kind.facts = Some(qd_facts::FLEET_STREAM);
     kind.options = Some(&[
         "ansible_env",
         "collector",
@@ -45,7 +45,7 @@ pub(crate) const KIND: PaneKind = {
             Field::new("inventory", FieldKind::Path, "Ansible inventory (optional)"),
         ],
     }];
-    kind.facts = Some(qd_diagnosis_store::FLEET_STREAM);
+    kind.facts = Some(qd_facts::FLEET_STREAM);
     kind.time_mode = TimeMode::Recorded;
     // A restored session must not log in to hosts unasked.
     kind.needs_confirmation = |_| true;

@@ -4,8 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use qd_command::{Failure, filter::FilterArgs, time::TimeArgs};
-use qd_host_tables::TableKind;
 use qd_pane::{Refused, view::refused};
+use qd_watch_tables::TableKind;
 
 /// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
 const MIN_DURATION: Duration = Duration::from_millis(100);

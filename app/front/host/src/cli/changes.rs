@@ -9,7 +9,7 @@ use qd_core::{
 };
 use qd_host_discovery::ChangeConfig;
 use qd_host_model::{Change, ChangeKind};
-use qd_host_rules::DETECTION_TIME;
+use qd_watch_rules::DETECTION_TIME;
 use serde_json::json;
 
 use super::{

@@ -10,12 +10,12 @@ use std::{
 
 use qd_command::{Failure, remote::InputFile};
 use qd_core::{TimeContext, TimeSpec};
-use qd_host::{
+use qd_os::text::escape_line;
+use qd_recorder::Reader;
+use qd_watch::{
     HostFacts,
     history::{STREAM, Storage, load_with_facts},
 };
-use qd_os::text::escape_line;
-use qd_recorder::Reader;
 
 use super::sampling::Examination;
 

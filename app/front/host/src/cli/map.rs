@@ -6,10 +6,10 @@ use std::{
 };
 
 use qd_command::{Cli, Failure, ResultExt, filter::FilterArgs, pane};
-use qd_host_tables::{Query, TableKind};
 use qd_kit::service::{ServiceRef, Workload};
 use qd_os::text::shell_quote;
 use qd_services::Service;
+use qd_watch_tables::{Query, TableKind};
 use qd_why::Target;
 
 use super::{print_service_table, sampling};

@@ -22,11 +22,11 @@ use past::UncheckedTime;
 use qd_command::{Cli, Failure, FlagMeaning::Foreign, ShortFlag, output, pane, time::TimeArgs};
 use qd_core::Filter;
 use qd_diagnosis::text;
-use qd_host::HostFacts;
 use qd_host_model::{FindingEvent, HostState};
-use qd_host_tables::{Item, Query, Row, Sort, Table, TableKind, edge_json};
 use qd_os::text::escape_line;
 use qd_services_view::DiagnosedServices;
+use qd_watch::HostFacts;
+use qd_watch_tables::{Item, Query, Row, Sort, Table, TableKind, edge_json};
 use qd_why_view::EXIT_CANNOT_TELL;
 use sampling::{Examination, Sampling, print_notices};
 use serde_json::json;
@@ -41,7 +41,7 @@ const OVERVIEW_WIDTH: usize = 160;
 
 /// Returns the finder of a command's services. It asks the runtimes for the containers' names, which may take 200 ms.
 fn named_finder<'a>(
-    facts: &'a qd_host::HostFacts,
+    facts: &'a qd_watch::HostFacts,
     sample: &'a qd_host_model::Sample,
 ) -> qd_services::ServiceFinder<'a> {
     let mut names = qd_services::ContainerNames::default();
@@ -53,7 +53,7 @@ fn named_finder<'a>(
 
 pub(crate) const SERVICES: DiagnosedServices = DiagnosedServices::new(
     || {
-        let last = qd_host::feed::latest()?;
+        let last = qd_watch::feed::latest()?;
         let finder = last.facts.service_finder(&last.update.state.sample);
         Some(
             finder
@@ -167,7 +167,7 @@ fn print_findings(args: &TableArgs, file: Option<&Path>, at: Option<&str>) -> Re
             None => text!("`{}` finds its incidents in the logs", time.command()),
         }));
     }
-    if let Err(error) = qd_diagnosis_store::record(host.facts.window().map(AsRef::as_ref)) {
+    if let Err(error) = qd_facts::record(host.facts.window().map(AsRef::as_ref)) {
         output::print_stderr(&escape_line(&error.to_string()));
     }
     let table = Table::new(TableKind::Findings, &host.state, &query);
@@ -342,7 +342,7 @@ fn follow(args: &TableArgs) -> Result<(), Failure> {
             print_notices(&state.sample, &[]);
         }
         for event in events {
-            let is_problem = matches!(&event, FindingEvent::Began(finding) if qd_host::is_problem(finding));
+            let is_problem = matches!(&event, FindingEvent::Began(finding) if qd_watch::is_problem(finding));
             let Some(line) = event_line(event, &state, &facts, &filter, args.json) else {
                 continue;
             };

@@ -10,8 +10,8 @@ use std::{
 };
 
 use qd_host_model::HostState;
-use qd_host_tables::{Query, Table, TableKind};
 use qd_ui::fit;
+use qd_watch_tables::{Query, Table, TableKind};
 
 use super::text;
 

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use qd_command::{Cli, Failure, ResultExt, filter, output, remote::InputFile, time::TimeArgs};
-use qd_diagnosis_store::HOST_STREAM;
-use qd_host::PostMortem;
+use qd_facts::HOST_STREAM;
 use qd_host_model::with_fields;
-use qd_host_write_up::{Sources, write_up};
 use qd_pane::{
     Refused,
     service::{BundleTime, ReportSource, WriteUpRequest},
 };
 use qd_recorder::{Reader, Redaction};
+use qd_watch::PostMortem;
 use qd_why::{Outcome, Question};
+use qd_write_up::{Sources, write_up};
 
 use super::{
     RATE_INTERVAL,
@@ -34,7 +34,7 @@ fn examine_in_server(past: Option<BundleTime<'_>>) -> Result<Examination, Refuse
 fn write_up_in_server(request: &WriteUpRequest<'_>, rules: &Redaction) -> Result<String, Refused> {
     let host = examine_in_server(request.past)?;
     // An outage goes on after the time cursor, and so do its changes.
-    let latest = qd_host::feed::latest();
+    let latest = qd_watch::feed::latest();
     let mut sources = Sources::default();
     sources.recording = request.recording;
     sources.present = host
@@ -74,7 +74,7 @@ fn write_up_in_command(args: &ReportArgs, outer: &HostArgs, rules: &Redaction) -
     sources.now = time;
     match reader.as_ref().filter(|_| args.at.is_some()) {
         Some(reader) => {
-            let end = qd_diagnosis_store::last_time(reader, HOST_STREAM).map_err(Failure::failed)?;
+            let end = qd_facts::last_time(reader, HOST_STREAM).map_err(Failure::failed)?;
             (sources.now, sources.cursor) = (end.unwrap_or(time), Some(time));
         }
         None => sources.present = host.facts.window().map(|window| &**window),
@@ -83,7 +83,7 @@ fn write_up_in_command(args: &ReportArgs, outer: &HostArgs, rules: &Redaction) -
 }
 
 fn render(host: &Examination, rules: &Redaction) -> String {
-    qd_host::report_with_facts(&host.state, &host.facts, &host.changes, rules.redactor())
+    qd_watch::report_with_facts(&host.state, &host.facts, &host.changes, rules.redactor())
 }
 
 /// Rejects the flags of tables, and installs the configured rules of redaction.
@@ -192,7 +192,7 @@ pub(super) fn print_facts(cli: &Cli, args: &ReportArgs, outer: &HostArgs) -> Res
         let cause = "it has no facts at that time; `qd host report --file` shows its findings";
         files::failure(&args.file.clone().unwrap_or_default(), cause)
     })?;
-    let redacted = qd_diagnosis_store::redact(window, rules.redactor());
+    let redacted = qd_facts::redact(window, rules.redactor());
     output::print_json(&serde_json::to_value(redacted).map_err(Failure::failed)?);
     Ok(())
 }

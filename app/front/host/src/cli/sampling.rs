@@ -6,15 +6,15 @@ use std::{
 };
 
 use qd_command::{EXIT_INCOMPLETE, output::print_stderr, service::has_root_view};
-use qd_host::{
+use qd_host_discovery::{ChangeConfig, ContainerNames};
+use qd_host_model::{Change, FindingEvent, HostState, Sample};
+use qd_os::text::escape_line;
+use qd_watch::{
     HostFacts, Inspector, Tracing,
     feed::{self, Updates},
 };
-use qd_host_discovery::{ChangeConfig, ContainerNames};
-use qd_host_model::{Change, FindingEvent, HostState, Sample};
-use qd_host_rules::{DETECTION_TIME, Detector};
-use qd_host_tables::Query;
-use qd_os::text::escape_line;
+use qd_watch_rules::{DETECTION_TIME, Detector};
+use qd_watch_tables::Query;
 
 use super::{preview::Preview, redaction::redact_state, session};
 

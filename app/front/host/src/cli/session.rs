@@ -3,10 +3,10 @@
 use std::{os::unix::net::UnixStream, sync::Arc, time::Duration};
 
 use qd_diagnosis::{Coverage, text};
-use qd_host::feed::{self, FeedUpdate, Updates};
 use qd_host_model::{Change, FindingEvent, HostState};
-use qd_host_rules::DETECTION_TIME;
 use qd_pane::service::SessionService;
+use qd_watch::feed::{self, FeedUpdate, Updates};
+use qd_watch_rules::DETECTION_TIME;
 
 use super::sampling::{EXTENDED_TIME, Examination};
 
@@ -89,7 +89,7 @@ fn is_settled(last: &FeedUpdate) -> bool {
 }
 
 pub(crate) fn has_problems(state: &HostState) -> bool {
-    state.findings.iter().any(|finding| qd_host::is_problem(finding))
+    state.findings.iter().any(|finding| qd_watch::is_problem(finding))
 }
 
 pub(super) fn observe(updates: impl Iterator<Item = FeedUpdate>, duration: Duration) -> Option<Examination> {

@@ -8,8 +8,8 @@ use std::{
 
 use qd_command::{Failure, RawModeGuard, ResultExt, output, stop_flag};
 use qd_host_model::HostState;
-use qd_host_tables::{Query, Table, TableKind};
 use qd_os::text::escape_line;
+use qd_watch_tables::{Query, Table, TableKind};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{OVERVIEW_WIDTH, sampling, text};

@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use qd_core::{HumanDuration, Severity, TimeContext, Timestamp, filter::FieldType};
-use qd_host::{HostFacts, is_problem, verdict_headline};
 use qd_host_model::{Change, Edge, HostState, Sample};
-use qd_host_tables::{Column, Item, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
 use qd_kit::text_table::TableLayout;
 use qd_os::text::escape_line;
 use qd_ui::{fit, width, wrap};
+use qd_watch::{HostFacts, is_problem, verdict_headline};
+use qd_watch_tables::{Column, Item, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
 
 use crate::service_files::TableFiles;
 

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 
 use qd_command::{Cli, Failure, output, pane, time::TimeArgs};
-use qd_host_tables::{Sort, Table, TableKind};
+use qd_watch_tables::{Sort, Table, TableKind};
 
 use super::{OVERVIEW_WIDTH, RATE_INTERVAL, args::TableArgs, query, sampling, simple_top, text};
 

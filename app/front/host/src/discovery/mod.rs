@@ -33,12 +33,12 @@ pub(crate) fn sample() -> Arc<Sample> {
         systemctl: None,
         ..SamplerConfig::default()
     };
-    qd_host::root_sample().unwrap_or_else(|| own_sample(config))
+    qd_watch::root_sample().unwrap_or_else(|| own_sample(config))
 }
 
 /// Returns a sample that also has the units without a process, such as failed ones.
 pub(crate) fn sample_with_units() -> Arc<Sample> {
-    qd_host::root_sample().unwrap_or_else(|| own_sample(SamplerConfig::default()))
+    qd_watch::root_sample().unwrap_or_else(|| own_sample(SamplerConfig::default()))
 }
 
 /// Returns whether a process counts as part of the machine. This session does not.

@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{Record, Severity, Wake};
 use qd_diagnosis::{EntityKind, Window};
-use qd_host::HostFacts;
 use qd_host_model::{Container, HostState, SocketState};
 use qd_redact::Redactor;
 use qd_service_files::{Edit, LineKind, ReadError, StoredHistory, Tracker, VersionStore};
 use qd_services::{Service, ServiceFinder};
+use qd_watch::HostFacts;
 
 /// How often services are listed while no listener, container or finding changes, and at most while they do.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);

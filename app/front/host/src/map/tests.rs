@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
-use qd_host::HostFacts;
 use qd_host_model::{HostState, Process, ProcessId, ProcessInfo, Sample, Socket, SocketState};
 use qd_kit::service::ServiceRef;
 use qd_map_view::{Health, Node};
 use qd_pane::companions::Role;
+use qd_watch::HostFacts;
 
 use super::{
     scene::Scene,

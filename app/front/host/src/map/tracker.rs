@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Entity, EntityKind};
-use qd_host::{HostFacts, is_problem};
 use qd_host_model::{HostState, Sample};
 use qd_map_view::{Headline, Health};
 use qd_services::{SelectError, Service, Services, select};
 use qd_services_view::measured::Measurement;
+use qd_watch::{HostFacts, is_problem};
 use qd_why::Target;
 
 use super::{

@@ -3,12 +3,12 @@
 use std::{mem, sync::Arc};
 
 use qd_host_model::{ChangeKind, Process};
-use qd_host_tables::{Column, Item, Scope, Sort, command_line, edge_text};
 use qd_kit::{ActionSpec, PaneEvent, line, verbs::ServiceVerb};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
 use qd_pane::{Refused, view::new_tab};
 use qd_ui::Role;
+use qd_watch_tables::{Column, Item, Scope, Sort, command_line, edge_text};
 
 use super::{
     Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, NETWORK, PROCESSES, SERVICES, Selection,
@@ -181,7 +181,7 @@ impl HostView {
         match item {
             Item::Process(process) => format!("{} {}", process.id.pid, command_line(process).unwrap_or_default()),
             Item::Finding(finding) => {
-                let culprit = finding.culprit.iter().map(qd_host_tables::culprit_label);
+                let culprit = finding.culprit.iter().map(qd_watch_tables::culprit_label);
                 let since = format!("since {}", finding.since);
                 let head = Vec::from_iter([finding.summary.clone()].into_iter().chain(culprit).chain([since]));
                 [vec![head.join("; ")], finding.evidence.clone()].concat().join("\n")

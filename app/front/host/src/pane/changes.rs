@@ -2,9 +2,9 @@
 
 use qd_core::{Timestamp, filter::FieldType};
 use qd_host_model::{Change, ChangeKind};
-use qd_host_tables::Format;
 use qd_kit::{Column, Detail, Row, Tab};
 use qd_ui::{Role, width};
+use qd_watch_tables::Format;
 
 use super::{Context, HostView, Selection};
 

@@ -5,9 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use qd_core::{Bytes, HumanDuration, Severity, Timestamp};
 use qd_host_discovery::ProcessDetails;
 use qd_host_model::{Change, DeletedFile, Filesystem, Finding, HostState, Process, SocketState};
-use qd_host_tables::{Format, Item, Row, TableKind, culprit_label, edge_text};
 use qd_kit::{Detail, Line, format, line};
 use qd_ui::Role;
+use qd_watch_tables::{Format, Item, Row, TableKind, culprit_label, edge_text};
 
 use super::{
     HostView, SERVICES,
@@ -183,7 +183,7 @@ impl<'a> DetailLines<'a> {
             .for_each(|socket| *states.entry(socket.state).or_default() += 1);
         let counts = states
             .iter()
-            .map(|(state, count)| format!("{count} {}", qd_host_tables::socket_state_name(*state)));
+            .map(|(state, count)| format!("{count} {}", qd_watch_tables::socket_state_name(*state)));
         self.joined("sockets", counts, ", ");
         self.deleted_files(|file| file.process == process.id);
     }

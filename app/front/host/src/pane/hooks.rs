@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use qd_core::{Record, Timestamp};
 use qd_host_model::Finding;
-use qd_host_tables::Item;
 use qd_pane::{Refused, SessionHooks, incident::Incident};
+use qd_watch_tables::Item;
 
 use qd_tty::Size;
 
@@ -58,7 +58,7 @@ impl SessionHooks for HostView {
             .state()
             .into_iter()
             .flat_map(|state| self.lists[FINDINGS].rows(state).table.rows());
-        rows.filter(|row| matches!(row.item, Item::Finding(it) if qd_host::is_problem(it)))
+        rows.filter(|row| matches!(row.item, Item::Finding(it) if qd_watch::is_problem(it)))
             .count()
     }
 

@@ -6,11 +6,11 @@ use std::{
 };
 
 use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
-use qd_host_tables::Item;
 use qd_kit::ActionSpec;
 use qd_os::text::escape_line;
 use qd_pane::{Refused, view::pane_spec};
 use qd_services::{Server, ServiceKind};
+use qd_watch_tables::Item;
 
 use super::{
     Context, HostView,
@@ -119,7 +119,7 @@ impl HostView {
     /// Returns the panes for the kernel's log, disk latency, the selection's container, and an interface's packets.
     pub(super) fn machine_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let rule = match selected_item(cx) {
-            Some(Item::Finding(finding)) => qd_host_rules::RULES.iter().find(|rule| rule.name == finding.rule),
+            Some(Item::Finding(finding)) => qd_watch_rules::RULES.iter().find(|rule| rule.name == finding.rule),
             _ => None,
         };
         let view = rule.and_then(|rule| rule.kernel_view);

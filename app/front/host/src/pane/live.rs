@@ -8,10 +8,10 @@ use std::{
 
 use qd_host_discovery::{self as discovery, FileKind, ProcessDetails};
 use qd_host_model::{Process, ProcessId};
-use qd_host_tables::Scope;
 use qd_kit::{Choice, Confirm, InputError, Prompt};
 use qd_os::blocking::BlockingCall;
 use qd_pane::{Refused, view::refused};
+use qd_watch_tables::Scope;
 
 use super::{
     Context, HostView, NETWORK,

@@ -8,9 +8,7 @@ use std::{
 
 use qd_core::Severity;
 use qd_diagnosis::{Diagnosis, EntityKind, ProcessName, Role};
-use qd_host::HostFacts;
 use qd_host_model::{HostState, Process, ProcessId, container_id, short_container_id};
-use qd_host_tables::{Item, Query, Scope, Table, TableKind};
 use qd_kit::ActionSpec;
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
@@ -19,6 +17,8 @@ use qd_pane::{
     view::new_tab,
 };
 use qd_services::{ServiceFinder, display_name};
+use qd_watch::HostFacts;
+use qd_watch_tables::{Item, Query, Scope, Table, TableKind};
 
 use super::{
     CHANGES, Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, SYSTEM, UNITS,

@@ -30,13 +30,13 @@ use std::{
 
 use qd_core::{Timestamp, Wake};
 use qd_diagnosis::Assessment;
-use qd_host::HostFacts;
 use qd_host_model::{Change, Edge, HostSnapshot, HostState};
-use qd_host_tables::{Item, Table, TableKind};
 use qd_kit::{Field, FieldKind, Tab};
 use qd_mux::PaneSpec;
 use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, culprit_log::CulpritLog, option};
 use qd_tty::Size;
+use qd_watch::HostFacts;
+use qd_watch_tables::{Item, Table, TableKind};
 
 use rows::List;
 use source::HostSource;
@@ -61,8 +61,8 @@ pub(crate) const KIND: PaneKind = {
         ],
     }];
     kind.time_mode = TimeMode::Follows;
-    kind.history = Some(qd_host::history::STREAM);
-    kind.facts = Some(qd_diagnosis_store::HOST_STREAM);
+    kind.history = Some(qd_watch::history::STREAM);
+    kind.facts = Some(qd_facts::HOST_STREAM);
     kind.uses_root_view = true;
     kind
 };

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use qd_host_model::{Edge, HostState};
-use qd_host_tables::{Column, Format, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
 use qd_kit::{Chart, Line, line};
 use qd_os::text::escape_line;
 use qd_tty::Size;
 use qd_ui::{Role, width};
+use qd_watch_tables::{Column, Format, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
 
 use super::{
     Context, DISKS, HostView, NETWORK, SERVICES, charts,

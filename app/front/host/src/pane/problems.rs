@@ -2,12 +2,12 @@
 
 use qd_core::TimeContext;
 use qd_diagnosis::{Diagnosis, Step};
-use qd_host::{HostFacts, is_problem};
 use qd_host_model::Finding;
-use qd_host_tables::{Item, Row, Table, culprit_label};
 use qd_kit::{Line, format, line};
 use qd_os::text::escape_line;
 use qd_ui::{Role, fit, width};
+use qd_watch::{HostFacts, is_problem};
+use qd_watch_tables::{Item, Row, Table, culprit_label};
 
 use super::{
     overview::{line_width, wrapped},

@@ -3,11 +3,11 @@
 use std::{borrow::Cow, cell::OnceCell, sync::Arc};
 
 use qd_core::{Severity, Value};
-use qd_host::HostFacts;
 use qd_host_model::{Edge, Finding, HostState, SocketState};
-use qd_host_tables::{Column, Format, Item, Query, Row as TableRow, Table, TableKind, Visibility};
 use qd_kit::{Row, RowSource};
 use qd_ui::{Role, width};
+use qd_watch::HostFacts;
+use qd_watch_tables::{Column, Format, Item, Query, Row as TableRow, Table, TableKind, Visibility};
 
 use super::{Selection, services::state_role};
 

@@ -5,10 +5,10 @@ use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 use qd_core::{Bytes, Severity};
 use qd_diagnosis::EntityKind;
 use qd_host_model::HostState;
-use qd_host_tables::{Item, Query, Row, Table};
 use qd_kit::Line;
 use qd_services::{Server, Service};
 use qd_ui::Role;
+use qd_watch_tables::{Item, Query, Row, Table};
 
 use super::{
     HostView,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use qd_host_model::{Change, ChangeKind, Finding, HostState, Process};
-use qd_host_tables::Item;
 use qd_kit::{
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_repair::exact_name;
 use qd_services::{Service, ServiceFinder, main_process};
+use qd_watch_tables::Item;
 
 use super::{Context, HostView, SERVICES, Selection, links::process_of};
 use crate::selection::{from_entity, from_service, from_steps, unit, with_mention, with_start};

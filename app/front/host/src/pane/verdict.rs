@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use qd_core::HumanDuration;
 use qd_diagnosis::{Detail, Verdict};
-use qd_host::{is_problem, verdict_headline};
 use qd_host_model::HostState;
-use qd_host_rules::DETECTION_TIME;
 use qd_kit::{Line, format};
 use qd_os::text::escape_line;
 use qd_ui::{Role, width};
+use qd_watch::{is_problem, verdict_headline};
+use qd_watch_rules::DETECTION_TIME;
 
 use super::{HostView, overview::wrapped, rows::severity_role};
 

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Filter, Handle, HumanDuration, TimeContext, Timestamp};
 use qd_diagnosis::{Coverage, text};
-use qd_host_tables::{Item, Query, Row as TableRow, Sort, Table};
 use qd_kit::{
     ActionSpec, Canvas, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, TableAreas, View,
     format, guard::Access, line,
@@ -12,6 +11,7 @@ use qd_kit::{
 use qd_pane::view::no_match_text;
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
+use qd_watch_tables::{Item, Query, Row as TableRow, Sort, Table};
 
 use super::{
     CGROUPS, CHANGES, Context, DISKS, FINDINGS, HostView, NETWORK, PROCESSES, SERVICES, Selection, UNITS,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use qd_core::{Bytes, HumanDuration, Timestamp};
 use qd_host_model::{Filesystem, HostState, TrendPoint};
-use qd_host_tables::Format;
 use qd_kit::{Line, line};
 use qd_os::text::escape_line;
 use qd_ui::{Role, fit, width};
+use qd_watch_tables::Format;
 
 use super::{
     charts::{MIN_DISK_SCALE, MIN_NETWORK_SCALE, per_second},

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use qd_host_model::{HostState, ProcessId, Protocol, Socket, SocketState, container_id};
-use qd_host_tables::Item;
 use qd_kit::ActionSpec;
 use qd_pane::view::why_spec;
+use qd_watch_tables::Item;
 use qd_why::Target;
 
 use super::{

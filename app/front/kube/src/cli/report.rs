@@ -4,7 +4,7 @@ use std::path::Path;
 
 use qd_command::{Failure, output, remote::InputFile};
 use qd_core::{TimeContext, TimeSpec};
-use qd_diagnosis_store::KUBE_STREAM;
+use qd_facts::KUBE_STREAM;
 use qd_kube::Findings;
 use qd_os::text::escape_line;
 use qd_recorder::Reader;
@@ -30,7 +30,7 @@ pub(super) fn load(path: &Path, at: Option<&str>) -> Result<Vec<Findings>, Failu
         let cause = format!("it has no check of a cluster{when}; checks are recorded while the Problems tab is shown");
         failure(&reader.damage().unwrap_or(cause))
     };
-    let end = qd_diagnosis_store::last_time(&reader, KUBE_STREAM).map_err(|error| failure(&error))?;
+    let end = qd_facts::last_time(&reader, KUBE_STREAM).map_err(|error| failure(&error))?;
     let end = end.ok_or_else(|| missing(""))?;
     let at = match at {
         Some(text) => TimeSpec::parse(text, &TimeContext::local(end))
@@ -38,16 +38,14 @@ pub(super) fn load(path: &Path, at: Option<&str>) -> Result<Vec<Findings>, Failu
             .start(end),
         None => end,
     };
-    let windows = qd_diagnosis_store::load(&reader, KUBE_STREAM, at).map_err(|error| failure(&error))?;
+    let windows = qd_facts::load(&reader, KUBE_STREAM, at).map_err(|error| failure(&error))?;
     if windows.is_empty() {
         return Err(missing(" in the minute before that time"));
     }
     if let Some(damage) = reader.damage() {
         output::print_stderr(&format!("qd: {}\n", escape_line(&damage)));
     }
-    let redacted = windows
-        .iter()
-        .map(|it| qd_diagnosis_store::redact(it, &Redactor::configured()));
+    let redacted = windows.iter().map(|it| qd_facts::redact(it, &Redactor::configured()));
     Ok(redacted.map(Findings::from_window).collect())
 }
 

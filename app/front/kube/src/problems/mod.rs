@@ -23,7 +23,7 @@ use view::{Destination, ProblemsView};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::threaded(pane::KIND.name, pane::KIND.description, open);
-    kind.facts = Some(qd_diagnosis_store::KUBE_STREAM);
+    kind.facts = Some(qd_facts::KUBE_STREAM);
     kind.templates = pane::KIND.templates;
     kind.options = pane::KIND.options;
     kind

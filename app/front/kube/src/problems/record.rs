@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use qd_bus::Outlet;
 use qd_core::Severity;
-use qd_diagnosis_store::{FactWriter, KUBE_STREAM};
+use qd_facts::{FactWriter, KUBE_STREAM};
 use qd_kube::{FindingTracker, Findings};
 use qd_redact::Redactor;
 

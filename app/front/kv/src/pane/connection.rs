@@ -38,7 +38,7 @@ impl Observer {
         let history = LoadHistory::default();
         let health = WatchCell::new(Assessment::new(&cluster.picture(), observations.load()));
         let (recorded, latest, wake) = (history.clone(), health.clone(), Arc::clone(wake));
-        let reporter = parking_lot::Mutex::new(qd_diagnosis_store::ConditionReporter::default());
+        let reporter = parking_lot::Mutex::new(qd_facts::ConditionReporter::default());
         let assess: Wake = Arc::new(move || {
             // The lock keeps an older assessment from replacing a newer one.
             let reporter = reporter.lock();

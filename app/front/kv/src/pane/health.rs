@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_core::Severity;
-use qd_diagnosis_store::ConditionReporter;
+use qd_facts::ConditionReporter;
 use qd_kit::Context;
 use qd_kv_view::{
     Action, Backend, CLIENT_ERRORS_RULE, CanWrite, ClusterStatus, Confirmation, NodeState, Observations, QuorumCheck,
@@ -142,7 +142,7 @@ mod tests {
                 ..ClusterStatus::default()
             };
             Assessment::new(&status, Arc::default()).report(&status, &reporter);
-            let reported = qd_diagnosis_store::reported_conditions();
+            let reported = qd_facts::reported_conditions();
             assert_eq!(reported.iter().any(|(entity, _)| entity.name == "qd-kv"), is_finding);
         }
     }

@@ -14,9 +14,9 @@ use qd_command::{
     rows::StreamFilter,
 };
 use qd_core::{Schema, filter::FieldType};
-use qd_logs::{Pipeline, TapRequest};
 use qd_logs_view::plain;
 use qd_os::socket::SocketGuard;
+use qd_pipeline::{Pipeline, TapRequest};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt},

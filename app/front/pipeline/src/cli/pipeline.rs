@@ -12,8 +12,8 @@ use qd_command::{
     output::{print_data, print_stderr},
 };
 use qd_core::Severity;
-use qd_logs::{Error, Options, Pipeline, Plan, facade};
-use qd_logs_config::{ConfigError, ConfigPath, Files, Format, Interpolation, LoadOptions, load};
+use qd_pipeline::{Error, Options, Pipeline, Plan, facade};
+use qd_pipeline_config::{ConfigError, ConfigPath, Files, Format, Interpolation, LoadOptions, load};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -34,7 +34,7 @@ impl ConfigArgs {
         out.extend(files(&self.config_json, Some(Format::Json)));
         out.extend(self.config_dir.iter().map(|d| ConfigPath::Dir(d.clone())));
         if out.is_empty() {
-            out.push(ConfigPath::File(PathBuf::from(qd_logs_config::DEFAULT_PATH), None));
+            out.push(ConfigPath::File(PathBuf::from(qd_pipeline_config::DEFAULT_PATH), None));
         }
         out
     }
@@ -101,9 +101,9 @@ pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
 ///
 /// Without the environment only transforms are built, and one that needs a missing file gets a warning.
 async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<String> {
-    let telemetry = qd_logs_model::Telemetry::new();
-    let log = qd_logs_model::InternalLog::new();
-    let context = |common: &qd_logs::ComponentPlan, kind: &str| qd_logs_model::Context {
+    let telemetry = qd_pipeline_model::Telemetry::new();
+    let log = qd_pipeline_model::InternalLog::new();
+    let context = |common: &qd_pipeline::ComponentPlan, kind: &str| qd_pipeline_model::Context {
         id: common.id.clone(),
         globals: plan.globals.clone(),
         telemetry: telemetry.component(&common.id, kind, &common.kind),
@@ -113,13 +113,13 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
     let (tables, has_tables) = match plan.load_tables() {
         Ok(tables) => (tables, true),
         Err(e) if has_environment => return vec![e.to_string()],
-        Err(_) => (qd_logs::LoadedTables::default(), false),
+        Err(_) => (qd_pipeline::LoadedTables::default(), false),
     };
-    let needs_environment = |e: &qd_logs_model::BuildError| {
+    let needs_environment = |e: &qd_pipeline_model::BuildError| {
         e.message.starts_with("cannot read VRL program") || !has_tables && e.message.contains("enrichment_table")
     };
     let mut errors = Vec::new();
-    let mut note = |common: &qd_logs::ComponentPlan, e: &qd_logs_model::BuildError| {
+    let mut note = |common: &qd_pipeline::ComponentPlan, e: &qd_pipeline_model::BuildError| {
         errors.push(files.render(&plan.place(&common.id, e)));
     };
     for s in plan.sources.values().filter(|_| has_environment) {
@@ -186,7 +186,7 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
 pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     let mut program = a.program.clone();
     if let Some(file) = &a.file {
-        let text = qd_os::input::read_text(file, qd_logs_config::MAX_FILE_BYTES);
+        let text = qd_os::input::read_text(file, qd_pipeline_config::MAX_FILE_BYTES);
         program = Some(text.context(format_args!("cannot read {}", file.display()))?);
     }
     let mut objects = Vec::new();
@@ -195,16 +195,16 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
         for (i, line) in text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty()) {
             let json: serde_json::Value =
                 serde_json::from_str(line).context(format_args!("{}:{}", input.display(), i + 1))?;
-            objects.push(qd_logs_model::Value::from(json));
+            objects.push(qd_pipeline_model::Value::from(json));
         }
     }
-    let empty = || qd_logs_model::Value::Object(Default::default());
+    let empty = || qd_pipeline_model::Value::Object(Default::default());
     if let Some(program) = program {
         if objects.is_empty() {
             objects.push(empty());
         }
         for object in objects {
-            let mut repl = qd_logs_vrl::Repl::new(object, a.timezone.clone());
+            let mut repl = qd_pipeline_vrl::Repl::new(object, a.timezone.clone());
             let result = repl.eval(&program);
             let shown = if a.print_object {
                 repl.object().to_string()
@@ -215,7 +215,7 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let mut repl = qd_logs_vrl::Repl::new(objects.into_iter().next().unwrap_or_else(empty), a.timezone.clone());
+    let mut repl = qd_pipeline_vrl::Repl::new(objects.into_iter().next().unwrap_or_else(empty), a.timezone.clone());
     let mut line = String::new();
     let interactive = io::stdin().is_terminal();
     loop {
@@ -236,7 +236,7 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
 }
 
 /// Prints a message of the pipeline's internal log to standard error.
-pub(super) fn print_log_event(e: &qd_logs_model::InternalEvent) {
+pub(super) fn print_log_event(e: &qd_pipeline_model::InternalEvent) {
     let fields: String = e.fields.iter().map(|(k, v)| format!(" {k}={v}")).collect();
     let component = if e.component.is_empty() {
         String::new()

@@ -2,7 +2,7 @@
 
 use qd_command::{Failure, output::print_data};
 use qd_core::Severity;
-use qd_logs::ReplayStats;
+use qd_pipeline::ReplayStats;
 
 use super::{args::ReplayArgs, pipeline};
 
@@ -14,9 +14,9 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
             "sink `{unknown}` not found in the configuration"
         )));
     }
-    let log = qd_logs_model::InternalLog::new();
+    let log = qd_pipeline_model::InternalLog::new();
     let mut messages = log.subscribe();
-    let print_warning = |event: qd_logs_model::InternalEvent| {
+    let print_warning = |event: qd_pipeline_model::InternalEvent| {
         if event.severity >= Severity::Warn {
             pipeline::print_log_event(&event);
         }
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let is_wanted = |id: &str| args.sink.is_empty() || args.sink.iter().any(|wanted| wanted == id);
     for (id, sink) in plan.sinks.iter().filter(|(id, _)| is_wanted(id)) {
         let result = runtime.block_on(async {
-            let mut replay = qd_logs::replay_with_report(&plan, sink, &log);
+            let mut replay = qd_pipeline::replay_with_report(&plan, sink, &log);
             loop {
                 tokio::select! {
                     biased;

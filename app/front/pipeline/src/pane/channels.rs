@@ -1,8 +1,8 @@
 //! The channels that a pipeline pane offers to pipes.
 
-use qd_logs::engine::{LoadOptions, Origin};
-use qd_logs_config::{load, load_text};
 use qd_mux::PaneSpec;
+use qd_pipeline::engine::{LoadOptions, Origin};
+use qd_pipeline_config::{load, load_text};
 
 use super::{KIND, config};
 

@@ -8,8 +8,8 @@ use qd_core::{
     filter::FieldType::{Keyword, Number},
 };
 use qd_kit::{Chart, Column, Detail, Row, Series, Unit, field, format};
-use qd_logs::{ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};
 use qd_pane::view::known_fields;
+use qd_pipeline::{ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};
 use qd_ui::Role;
 
 use super::{tap::TapPoint, tree};

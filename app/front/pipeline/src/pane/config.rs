@@ -6,9 +6,9 @@ use std::{
 };
 
 use qd_kit::scratch::{ScratchDir, scratch_dir};
-use qd_logs::engine::{ConfigPath, Format, LoadOptions, Origin};
 use qd_mux::PaneSpec;
 use qd_pane::{Refused, base_dir, view::refused};
+use qd_pipeline::engine::{ConfigPath, Format, LoadOptions, Origin};
 
 const BUILT_IN_CONFIG: &str = include_str!("../../../../../assets/pipelines/system.yaml");
 
@@ -101,8 +101,8 @@ mod tests {
         let Origin::Text { text, format, .. } = origin else {
             panic!()
         };
-        let loaded = qd_logs_config::load_text("system", &text, format, &LoadOptions::default()).unwrap();
-        let plan = qd_logs::Plan::new(&loaded.config, &qd_logs::facade::full_catalog());
+        let loaded = qd_pipeline_config::load_text("system", &text, format, &LoadOptions::default()).unwrap();
+        let plan = qd_pipeline::Plan::new(&loaded.config, &qd_pipeline::facade::full_catalog());
         let plan = plan.unwrap_or_else(|e| panic!("{e:?}"));
         assert!(plan.warnings.is_empty() && loaded.warnings.is_empty());
         assert_eq!((plan.sources.len(), plan.transforms.len(), plan.sinks.len()), (3, 2, 2));

@@ -19,14 +19,14 @@ use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Scroll, Tab,
     View, format, line,
 };
-use qd_logs::{
-    DuplicateCounts, Kind, Snapshot,
-    engine::{Command, EngineConfig, LoadOptions, LogsEngine, Reply},
-};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
     view::{EngineGuard, refused},
+};
+use qd_pipeline::{
+    DuplicateCounts, Kind, Snapshot,
+    engine::{Command, EngineConfig, LoadOptions, LogsEngine, Reply},
 };
 use qd_ui::Role;
 

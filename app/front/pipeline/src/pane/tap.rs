@@ -7,11 +7,11 @@ use std::{
 
 use qd_core::{Record, Timestamp, supervise::PendingReply};
 use qd_kit::{Context, Detail, Line, format, line};
-use qd_logs::{
+use qd_logs_view::plain;
+use qd_pipeline::{
     EventKind, Tap, TapEvent, TapRequest,
     engine::{Command, Reply, record_of},
 };
-use qd_logs_view::plain;
 use qd_ui::Role;
 
 use super::PipelineView;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use qd_logs::{EdgeSnapshot, Kind, Snapshot};
+use qd_pipeline::{EdgeSnapshot, Kind, Snapshot};
 
 const MAX_DEPTH: usize = 64;
 
@@ -52,7 +52,7 @@ pub(super) fn flatten(pipeline: &Snapshot) -> Vec<TreeNode> {
 
 #[cfg(test)]
 mod tests {
-    use qd_logs::{ComponentSnapshot, State};
+    use qd_pipeline::{ComponentSnapshot, State};
 
     use super::*;
 

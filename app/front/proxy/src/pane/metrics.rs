@@ -20,7 +20,7 @@ pub(super) struct Metrics {
     latency: Series,
     endpoints: Mutex<BTreeMap<u64, Series>>,
     previous: Mutex<Arc<Snapshot>>,
-    conditions: qd_diagnosis_store::ConditionReporter,
+    conditions: qd_facts::ConditionReporter,
 }
 
 impl Metrics {

@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::Wake;
 use qd_diagnosis::Entity;
-use qd_diagnosis_store::ConditionReporter;
+use qd_facts::ConditionReporter;
 use qd_flows::FlowStore;
 use qd_services::Services;
 use qd_services_view::{

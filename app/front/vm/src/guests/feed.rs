@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::Wake;
-use qd_diagnosis_store::ConditionReporter;
+use qd_facts::ConditionReporter;
 use qd_vm_external::{Change, Error, Guest, Inventory, Manager, Scanner};
 
 use super::{

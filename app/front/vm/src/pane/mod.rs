@@ -26,7 +26,7 @@ use qd_core::{
     SourceId, Wake,
     supervise::{PendingReply, Policy, Restart},
 };
-use qd_diagnosis_store::ConditionReporter;
+use qd_facts::ConditionReporter;
 use qd_kit::{ResourcePane, View};
 use qd_mux::PaneSpec;
 use qd_pane::{

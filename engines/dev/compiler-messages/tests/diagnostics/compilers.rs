@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, process::Command};
 
+use qd_compiler_messages::{Diagnostic, Entry, Severity, Store, TaskOutput};
 use qd_core::{Filter, TimeContext, Timestamp};
-use qd_diagnostics::{Diagnostic, Entry, Severity, Store, TaskOutput};
 use qd_test_support::{external_files, has_version, installed};
 
 use crate::{describe, parse};

@@ -9,7 +9,7 @@ mod store;
 
 use std::path::Path;
 
-use qd_diagnostics::{Diagnostic, TaskOutput};
+use qd_compiler_messages::{Diagnostic, TaskOutput};
 
 /// Parses the output of a failed task that ran in `root/directory`.
 fn parse(root: &Path, directory: &str, output: &[u8]) -> Vec<Diagnostic> {

@@ -8,8 +8,8 @@ use std::{
     },
 };
 
+use qd_compiler_messages::{Diagnostic, MAX_FINDINGS, Producer, SetState, Severity, Store};
 use qd_core::{Clock, RealClock, Record, SourceId};
-use qd_diagnostics::{Diagnostic, MAX_FINDINGS, Producer, SetState, Severity, Store};
 
 fn producer(task: Option<&str>) -> Producer {
     Producer {
@@ -29,7 +29,7 @@ fn finding(path: &str, message: &str) -> Diagnostic {
 
 fn messages(store: &Store) -> Vec<String> {
     let label =
-        |entry: &qd_diagnostics::Entry| entry.diagnostic.message.clone() + if entry.is_stale { "?" } else { "" };
+        |entry: &qd_compiler_messages::Entry| entry.diagnostic.message.clone() + if entry.is_stale { "?" } else { "" };
     let mut all = Vec::from_iter(store.snapshot().entries().iter().map(label));
     all.sort();
     all

@@ -9,9 +9,9 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::{Clock, RealClock, Timestamp};
 use qd_diagnosis::{Detail, Fact, Role, Window};
-use qd_host::{Inspector, Monitor, Tracing};
 use qd_host_model::{Change, HostState};
-use qd_host_rules::DETECTION_TIME;
+use qd_watch::{Inspector, Monitor, Tracing};
+use qd_watch_rules::DETECTION_TIME;
 
 use crate::{
     peers::Peers,
@@ -116,7 +116,7 @@ impl Watcher {
         let Some(latest) = &self.announced else {
             return Vec::new();
         };
-        let redacted = qd_diagnosis_store::redact(&latest.window, &qd_redact::Redactor::configured());
+        let redacted = qd_facts::redact(&latest.window, &qd_redact::Redactor::configured());
         let mut facts = Vec::from_iter(redacted.facts.iter().map(|fact| backdate(fact, latest)));
         limit_facts(&mut facts);
         facts
@@ -124,7 +124,7 @@ impl Watcher {
 
     pub(crate) fn report(&self) -> Option<String> {
         let latest = self.latest.lock().clone()?;
-        let mut text = qd_host::report(&latest.state, &latest.changes, &qd_redact::Redactor::configured());
+        let mut text = qd_watch::report(&latest.state, &latest.changes, &qd_redact::Redactor::configured());
         clip(&mut text, MAX_MESSAGE_BYTES / 4);
         Some(text)
     }

@@ -8,7 +8,7 @@ mod watch;
 use std::{io, sync::Arc, time::Duration};
 
 use qd_core::{Context, Engine, Schema};
-use qd_diagnosis_store::StoreError;
+use qd_facts::StoreError;
 use qd_recorder::Recorder;
 use recording::{RecordedEntries, RecorderSource};
 pub use timeline::{LogRequest, Timeline, TimelineEntry};

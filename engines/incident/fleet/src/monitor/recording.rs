@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_diagnosis_store::{FLEET_STREAM, FactWriter};
+use qd_facts::{FLEET_STREAM, FactWriter};
 use qd_recorder::Recorder;
 use qd_redact::Redactor;
 use tokio::sync::{mpsc, watch};

@@ -164,7 +164,7 @@ impl Renderer<'_> {
                 step.entity.name += &format!(" on {scope}");
             }
         }
-        let mut finding = Finding::from(&qd_host_rules::finding_from(&diagnosis, self.clock));
+        let mut finding = Finding::from(&qd_watch_rules::finding_from(&diagnosis, self.clock));
         finding.since.take_if(|since| *since == Timestamp::default());
         finding.sanitize();
         (host, finding)

@@ -4,7 +4,7 @@ use qd_diagnosis::{
     Address, Basis, Call, CallFailure, Clients, Condition, Coverage, Endpoint, Entity, Fact, Link, Listener,
     ListenerState, LoggedErrors, Verdict, build,
 };
-use qd_diagnosis_store::{FactDecoder, FactEncoder};
+use qd_facts::{FactDecoder, FactEncoder};
 
 use super::*;
 use crate::{HostState, Overview, Phase, overview::tests::target, state::finding};

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, slice, sync::Arc};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Coverage, Window, text};
-use qd_diagnosis_store::{FactDecoder, FactEncoder, FactWriter, HOST_STREAM, StoreError, redact};
+use qd_facts::{FactDecoder, FactEncoder, FactWriter, HOST_STREAM, StoreError, redact};
 use qd_host_model::{Change, HostSnapshot};
 use qd_recorder::{Reader, Recorder};
 use qd_redact::Redactor;
@@ -99,7 +99,7 @@ fn load_window(time: Timestamp, history: Option<&History>, storage: Storage<'_>)
         (None, Storage::File(path)) => path,
         (recent, _) => return Ok(recent),
     };
-    let windows = qd_diagnosis_store::load(&Reader::open(path)?, HOST_STREAM, time)?;
+    let windows = qd_facts::load(&Reader::open(path)?, HOST_STREAM, time)?;
     Ok(windows.into_iter().find(|window| window.end == time))
 }
 

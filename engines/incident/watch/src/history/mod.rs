@@ -58,7 +58,7 @@ pub enum HistoryError {
     Recording(#[from] qd_recorder::RecorderError),
     /// The facts cannot be stored.
     #[error(transparent)]
-    Facts(#[from] qd_diagnosis_store::StoreError),
+    Facts(#[from] qd_facts::StoreError),
 }
 
 /// The segment that is being written.

@@ -9,7 +9,7 @@ use qd_host_model::{
     Cgroup, Cpu, CpuTimes, Culprit, Finding, HostState, Memory, Process, ProcessId, ProcessInfo, ProcessIo, Sample,
     Socket,
 };
-use qd_host_tables::{Item, Query, Row, Scope, Sort, Table, TableKind};
+use qd_watch_tables::{Item, Query, Row, Scope, Sort, Table, TableKind};
 use serde_json::json;
 
 fn process(pid: u32, ppid: u32, name: &str, cgroup: &str) -> Process {

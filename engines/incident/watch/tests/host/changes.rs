@@ -3,10 +3,6 @@
 use std::sync::Arc;
 
 use qd_core::Severity;
-use qd_host::{
-    history::{History, Storage, load_with_changes},
-    report,
-};
 use qd_host_model::{
     Change,
     ChangeKind::{File, Login, Package, Restart, Start},
@@ -14,6 +10,10 @@ use qd_host_model::{
 };
 use qd_recorder::Redaction;
 use qd_redact::Redactor;
+use qd_watch::{
+    history::{History, Storage, load_with_changes},
+    report,
+};
 
 use crate::fixture::{export, recorder, sample, series, stored, time};
 
@@ -117,7 +117,7 @@ fn an_older_recording_does_not_claim_that_logs_were_checked() {
             .0
             .state
             .unwrap();
-        assert_eq!(qd_host::checked_areas(&state.sample) == "resources", is_older);
+        assert_eq!(qd_watch::checked_areas(&state.sample) == "resources", is_older);
     }
 }
 

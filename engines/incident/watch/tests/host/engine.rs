@@ -6,8 +6,8 @@ use std::{
 };
 
 use qd_core::{Filter, Instant, Mono, Policy, RealClock, Severity, SourceId, Supervisor, TimeContext, Value};
-use qd_host::{HostConfig, HostEngine, Monitor, Update, finding_record, finding_schema};
 use qd_host_model::{Culprit, Finding, FindingEvent, Sample};
+use qd_watch::{HostConfig, HostEngine, Monitor, Update, finding_record, finding_schema};
 
 use crate::fixture::{sample, time};
 

@@ -6,18 +6,18 @@ use qd_core::Mono;
 use qd_diagnosis::{
     Call, CallFailure, Condition, Coverage, Detail, Entity, Fact, ProcessName, Verdict, Window, build, text,
 };
-use qd_host::{
-    HostFacts, Monitor,
-    history::{History, Storage, load_with_facts},
-    report_with_facts,
-};
 use qd_host_model::{
     Finding, HostState, Process, ProcessId, ProcessInfo, Sample,
     evidence::{ErrorClass, ErrorMessage, ErrorPattern, Evidence, Log, ProcessContext, Waits},
 };
-use qd_host_rules::findings_from;
 use qd_recorder::Redaction;
 use qd_redact::Redactor;
+use qd_watch::{
+    HostFacts, Monitor,
+    history::{History, Storage, load_with_facts},
+    report_with_facts,
+};
+use qd_watch_rules::findings_from;
 
 use crate::fixture::{export, recorder, sample, series, time};
 

@@ -8,9 +8,9 @@ use std::{
 };
 
 use qd_core::{Severity, Timestamp};
-use qd_host::history::{STREAM, Storage, load};
 use qd_host_model::*;
 use qd_recorder::{Limits, Reader, Recorder, Redaction, Settings, bundle};
+use qd_watch::history::{STREAM, Storage, load};
 
 pub(crate) fn time(seconds: f64) -> Timestamp {
     Timestamp(1_700_000_000_000_000_123 + (seconds * 1e9) as i64)
@@ -54,7 +54,7 @@ pub(crate) fn export(recorder: &Recorder, from: f64, to: f64, rules: &Redaction)
         time(from),
         time(to),
         &extra,
-        &[STREAM, qd_diagnosis_store::HOST_STREAM],
+        &[STREAM, qd_facts::HOST_STREAM],
         rules,
         &path,
     )

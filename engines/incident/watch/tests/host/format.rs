@@ -3,10 +3,10 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use proptest::prelude::*;
-use qd_host::history::{History, STREAM};
 use qd_host_model::{Cgroup, HostState, ProcessInfo, Sample, TrendPoint};
 use qd_recorder::Redaction;
 use qd_redact::Redactor;
+use qd_watch::history::{History, STREAM};
 
 use crate::fixture::{complete_state, export, frames, recorder, sample, series, stored, time};
 

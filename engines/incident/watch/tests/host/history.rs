@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use qd_host::history::{History, Storage, load};
 use qd_host_model::{HostSnapshot, HostState, Sample};
 use qd_recorder::{Recorder, Redaction};
 use qd_redact::Redactor;
+use qd_watch::history::{History, Storage, load};
 
 use crate::fixture::{export, frames, recorder, sample, series, stored, time};
 

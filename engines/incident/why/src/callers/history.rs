@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_host_evidence::{LogEntry, LoggedRequest};
+use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 /// Fewer successes do not show that an address is a caller.
 const MIN_SUCCESSES: usize = 10;

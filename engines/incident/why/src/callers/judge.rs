@@ -5,8 +5,8 @@ use std::{net::IpAddr, time::Duration};
 use ipnet::IpNet;
 use qd_core::Timestamp;
 use qd_diagnosis::{Text, text};
-use qd_host_evidence::LogEntry;
-use qd_host_rules::gist;
+use qd_watch_evidence::LogEntry;
+use qd_watch_rules::gist;
 
 use super::{
     history::{Caller, addresses},

@@ -4,8 +4,8 @@ use std::{net::IpAddr, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Text, text};
-use qd_host_rules::quote;
 use qd_service_logs::OpenLog;
+use qd_watch_rules::quote;
 
 use super::history::addresses;
 use crate::network::Block;

@@ -1,6 +1,6 @@
 use qd_core::TimeContext;
 use qd_diagnosis::build;
-use qd_host_evidence::{LogEntry, LoggedRequest};
+use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 use super::*;
 use crate::{

@@ -195,10 +195,10 @@ impl Answer {
 
         let rules = Redactor::configured().for_quotations();
         let cluster_index = self.facts.len();
-        self.facts.push(qd_diagnosis_store::redact(&path.window, &rules));
+        self.facts.push(qd_facts::redact(&path.window, &rules));
         // The checks of this machine have otherwise created the recording already.
         if cluster_index == 0
-            && let Err(error) = qd_diagnosis_store::record(&self.facts)
+            && let Err(error) = qd_facts::record(&self.facts)
         {
             self.gaps.push(error.to_string());
         }

@@ -9,10 +9,10 @@ use std::{
 use qd_catalog::Tag;
 use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, text};
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
-use qd_host_rules::quote_error;
 use qd_inspect::files::{modified, open_regular};
+use qd_watch_evidence::LogEntry;
+use qd_watch_rules::quote_error;
 
 use crate::{
     inspection::{Subject, quote_path},

@@ -6,8 +6,8 @@ use qd_catalog::{Catalog, Marker};
 use qd_core::Timestamp;
 use qd_diagnosis::{Text, list, text};
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
-use qd_host_rules::{gist, quote};
 use qd_inspect::files::modified;
+use qd_watch_rules::{gist, quote};
 
 use super::{main_error, release::restart_advice, variables};
 use crate::{

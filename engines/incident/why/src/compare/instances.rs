@@ -6,8 +6,8 @@ use qd_catalog::{Catalog, Marker};
 use qd_core::Bytes;
 use qd_diagnosis::{list, text};
 use qd_host_model::Container;
-use qd_host_rules::{gist, quote};
 use qd_inspect::ProcessDir;
+use qd_watch_rules::{gist, quote};
 
 use super::{main_error, variables};
 use crate::{

@@ -93,5 +93,5 @@ fn with_own_error(subject: Subject<'_>, mut suspect: Suspect) -> Suspect {
         return suspect;
     };
     suspect.claim.strength = Strength::Confirmed;
-    suspect.with_reason(qd_host_rules::gist(error))
+    suspect.with_reason(qd_watch_rules::gist(error))
 }

@@ -2,7 +2,7 @@
 
 use qd_diagnosis::{Endpoint, text};
 use qd_host_model::Container;
-use qd_host_rules::{gist, quote};
+use qd_watch_rules::{gist, quote};
 
 use super::main_error;
 use crate::{

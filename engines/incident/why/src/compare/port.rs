@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, path::Path};
 
 use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, text};
-use qd_host_evidence::postmortem;
 use qd_host_model::evidence::ErrorClass;
 use qd_inspect::config::{command_words, words};
 use qd_services::settings::{Settings, is_script};
+use qd_watch_evidence::postmortem;
 
 use super::outdated_strength;
 use crate::{

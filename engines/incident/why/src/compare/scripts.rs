@@ -8,9 +8,9 @@ use std::{
 use qd_catalog::{Catalog, Marker};
 use qd_core::Timestamp;
 use qd_diagnosis::text;
-use qd_host_evidence::LogEntry;
 use qd_inspect::{ProcessDir, config::words};
 use qd_services::settings::setting_lines;
+use qd_watch_evidence::LogEntry;
 
 use super::{
     DEPLOYMENT_TIME,

@@ -50,7 +50,7 @@ pub(super) fn directory_for_file(subject: Subject<'_>) -> Option<Suspect> {
             );
             let suspect = subject.suspect("file-error", Strength::Confirmed, summary);
             suspect
-                .with_reason(qd_host_rules::gist(error))
+                .with_reason(qd_watch_rules::gist(error))
                 .with_note(text!(
                     "A runtime creates such a directory if the source of a bind mount is missing."
                 ))

@@ -78,7 +78,7 @@ impl DatabaseError {
     }
 
     pub(super) fn quoted(&self) -> String {
-        qd_host_rules::quote(&self.to_string(), 160)
+        qd_watch_rules::quote(&self.to_string(), 160)
     }
 
     /// Returns the sentence of evidence for a refusal.

@@ -87,7 +87,7 @@ impl Counters {
 }
 
 pub(super) fn quoted(name: &str) -> String {
-    qd_host_rules::quote(name, MAX_NAME_CHARS)
+    qd_watch_rules::quote(name, MAX_NAME_CHARS)
 }
 
 pub(super) fn duration(seconds: f64) -> HumanDuration {

@@ -65,7 +65,7 @@ impl Statement {
 
     /// Returns it redacted. If it is too long, it loses its select list and then its end.
     pub(super) fn display(&self, max_chars: usize) -> String {
-        let mut text = qd_host_rules::quote(&self.0, usize::MAX);
+        let mut text = qd_watch_rules::quote(&self.0, usize::MAX);
         if text.len() > max_chars
             && self.starts_with(&["select"])
             && let Some(from) = text.to_ascii_lowercase().find(" from ")

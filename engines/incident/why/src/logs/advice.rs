@@ -6,8 +6,8 @@
 use qd_catalog::{Meaning, Program, Tag};
 use qd_diagnosis::{EntityKind, Text, text};
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
-use qd_host_rules::remedy::{catalog_step, general_step, meaning_of_error, restart_command, unlocated_setting};
 use qd_os::text::shell_quote;
+use qd_watch_rules::remedy::{catalog_step, general_step, meaning_of_error, restart_command, unlocated_setting};
 
 use super::{
     settings::{ConfigLine, Place, lines_with, names, places},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use qd_catalog::{Catalog, Marker, Tag};
 use qd_core::Timestamp;
 use qd_diagnosis::Mark;
-use qd_host_evidence::LogEntry;
+use qd_watch_evidence::LogEntry;
 
 use super::{ServiceLog, series::Message};
 

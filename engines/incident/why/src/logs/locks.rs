@@ -10,8 +10,8 @@ use qd_host_model::{
     Process,
     evidence::{ErrorClass, ErrorMessage},
 };
-use qd_host_rules::{gist, quote};
 use qd_inspect::ProcessDir;
+use qd_watch_rules::{gist, quote};
 
 use crate::{
     scene::{Scene, Service},

@@ -15,10 +15,10 @@ mod words;
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Basis, Detail, EntityKind, ErrorSource, Link, Mark, Quote, Step, Text, build, text};
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
-use qd_host_rules::{gist, quote_error};
 use qd_os::text::shell_quote;
+use qd_watch_evidence::LogEntry;
+use qd_watch_rules::{gist, quote_error};
 
 use self::{advice::Configured, series::Message};
 pub(crate) use self::{

@@ -7,13 +7,13 @@ use qd_host_model::{
     Filesystem, Process,
     evidence::{ErrorClass, ErrorMessage},
 };
-use qd_host_rules::quote;
 use qd_inspect::{
     ProcessDir,
     access::{Access, Obstacle},
     files::is_remote,
 };
 use qd_os::text::shell_quote;
+use qd_watch_rules::quote;
 
 use super::settings::lines_with;
 use crate::{

@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, io, time::Duration};
 use qd_catalog::{Catalog, Program, Role};
 use qd_core::Timestamp;
 use qd_diagnosis::{Coverage, Endpoint, EntityKind, ErrorSource, build, text};
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::{ErrorClass, Log, LogOrigin};
 use qd_inspect::ProcessDir;
 use qd_logs_entry::ScannedEntry;
 use qd_service_logs::{LogFile, OpenLog, ServiceWriters, find_logs, most_specific};
+use qd_watch_evidence::LogEntry;
 
 use crate::{
     investigation::Investigation,

@@ -2,7 +2,7 @@
 
 use qd_catalog::{Catalog, Meaning, Program, Tag};
 use qd_diagnosis::text;
-use qd_host_evidence::LogEntry;
+use qd_watch_evidence::LogEntry;
 
 use super::advice::{self, Configured};
 use crate::{

@@ -9,8 +9,8 @@ use std::{
 use qd_catalog::Tag;
 use qd_core::Timestamp;
 use qd_diagnosis::{ErrorSource, LineRate, Mark, Series, build};
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
+use qd_watch_evidence::LogEntry;
 
 use super::{
     ServiceLog,

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use qd_catalog::Catalog;
 use qd_diagnosis::{Text, text};
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 
 use super::sites::{applies_to, nginx_config};
 use crate::{services::Settings, suspect::Suspect};

@@ -2,8 +2,8 @@
 
 pub(crate) use qd_catalog::named_request;
 use qd_catalog::{Catalog, Program, Tag, own_words};
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::{ErrorClass, ErrorMessage, UpstreamReport};
+use qd_watch_evidence::LogEntry;
 
 /// A caller repeats a server's error if it has these last words of it.
 const REPEATED_WORDS: usize = 4;

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::HumanDuration;
 use qd_diagnosis::list;
-use qd_host_rules::quote;
 use qd_inspect::routing::ip_from_bytes;
 use qd_os::text::shell_quote;
+use qd_watch_rules::quote;
 use tokio_rustls::rustls::{
     CertificateError, Error, RootCertStore,
     client::verify_server_cert_signed_by_trust_anchor,

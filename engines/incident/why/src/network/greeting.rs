@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_diagnosis::Endpoint;
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::{Errno, retry_on_intr},

@@ -7,9 +7,9 @@ use std::{
 };
 
 use qd_diagnosis::{Coverage, Endpoint, list};
-use qd_host_rules::quote;
 use qd_inspect::access::Access;
 use qd_os::text::shell_quote;
+use qd_watch_rules::quote;
 
 use super::{
     dns::{self, Lookup, Reply},

@@ -46,8 +46,8 @@ pub(super) fn describe_denial(root: &RootDirectory, path: &str, user: &Credentia
         if component == path { "it" } else { &*component },
         permissions.mode,
         if permissions.has_acl() { ", an ACL" } else { "" },
-        qd_host_rules::quote(&root.user_name(permissions.uid), MAX_ACCOUNT_CHARS),
-        qd_host_rules::quote(&root.group_name(permissions.gid), MAX_ACCOUNT_CHARS),
+        qd_watch_rules::quote(&root.user_name(permissions.uid), MAX_ACCOUNT_CHARS),
+        qd_watch_rules::quote(&root.group_name(permissions.gid), MAX_ACCOUNT_CHARS),
     ))
 }
 

@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use qd_host_rules::quote;
 use qd_os::text::shell_quote;
+use qd_watch_rules::quote;
 
 use super::{
     dns::{Lookup, Reply, is_valid_name},

@@ -182,7 +182,7 @@ fn connect(file: &File) -> Result<UnixStream, Errno> {
 fn check_access(origin: &Origin<'_>, path: &str) -> Option<Problem> {
     let user = origin.user.as_ref()?;
     let denial = origin.denial(path, Access::Write)?;
-    let name = qd_host_rules::quote(&origin.root.user_name(user.uid), MAX_ACCOUNT_CHARS);
+    let name = qd_watch_rules::quote(&origin.root.user_name(user.uid), MAX_ACCOUNT_CHARS);
     let problem = Problem::failure(
         "socket-access",
         Confirmed,

@@ -11,13 +11,13 @@ use std::{
 
 use qd_diagnosis::{Coverage, Endpoint, RunResult, RunState, Visibility, build, list, text};
 use qd_host_discovery::{ChangeCollector, ChangeConfig};
-use qd_host_evidence::{FoundLog, find_logs};
 use qd_host_model::{
     Container, container_id,
     evidence::{ErrorMessage, LogOrigin},
 };
 use qd_root::Capability;
 use qd_service_logs::{Extent, has_journal, program_of_log, read_range, rotations, unrotated};
+use qd_watch_evidence::{FoundLog, find_logs};
 
 use super::{
     AREA,
@@ -78,7 +78,7 @@ fn add_parties(history: &mut History, scene: &Scene, path: &Path) {
     ) {
         add_service(history, scene, &scene.service(&entity));
     }
-    for (declared, processes) in qd_host_evidence::declared_services(&scene.sample) {
+    for (declared, processes) in qd_watch_evidence::declared_services(&scene.sample) {
         if let Some(main) = processes
             .first()
             .filter(|_| declared.kind == qd_diagnosis::EntityKind::Program)

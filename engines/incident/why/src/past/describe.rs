@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use qd_core::{HumanDuration, Severity, TimeContext};
 use qd_diagnosis::{Condition, Detail, ProcessName, Text, build, text};
 use qd_host_model::{Change, ChangeKind, evidence::ErrorClass};
-use qd_host_rules::{gist, quote, quote_error};
 use qd_os::text::shell_quote;
+use qd_watch_rules::{gist, quote, quote_error};
 
 use super::{
     events::{self, EventKind},

@@ -2,8 +2,8 @@
 
 use qd_catalog::Tag;
 use qd_core::Severity;
-use qd_host_evidence::LogEntry;
 use qd_host_model::evidence::ErrorClass;
+use qd_watch_evidence::LogEntry;
 
 /// The meaning of a line. If several apply, the first counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

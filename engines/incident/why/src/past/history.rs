@@ -301,7 +301,7 @@ impl History {
             return self.party(Entity::new(EntityKind::Unit, name));
         }
         let found = self.find(name);
-        found.unwrap_or_else(|| self.party(Entity::new(EntityKind::Program, qd_host_rules::quote(name, 60))))
+        found.unwrap_or_else(|| self.party(Entity::new(EntityKind::Program, qd_watch_rules::quote(name, 60))))
     }
 
     /// Returns the other local server whose address or name is in an error.

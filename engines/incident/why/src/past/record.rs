@@ -8,11 +8,11 @@ use std::{
 };
 
 use qd_catalog::{Catalog, Program};
-use qd_host_evidence::{LogEntry, LoggedRequest};
 use qd_host_model::evidence::ErrorMessage;
 use qd_logs_entry::ScannedEntry;
 use qd_logs_patterns::{Miner, PatternId};
 use qd_service_logs::{Extent, most_specific, program_of_log};
+use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 use super::{
     events::{self, EventKind},

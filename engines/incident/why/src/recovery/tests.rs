@@ -1,7 +1,7 @@
 //! Judges access logs with one request each second, which end five seconds before the investigation.
 
-use qd_host_evidence::LogEntry;
 use qd_logs_entry::Scanner;
+use qd_watch_evidence::LogEntry;
 use url::Url;
 
 use super::*;

@@ -1,10 +1,10 @@
 //! Resolves the name that a user typed to a service, or else to a cron job or a program that has ended.
 
 use qd_diagnosis::{Entity, EntityKind, list};
-use qd_host_evidence::{cron_jobs, logged_program, postmortem};
 use qd_host_model::postmortem::ServiceState;
-use qd_host_rules::quote;
 use qd_services::{NameMatch, SelectError, Service, select, settings::Launch};
+use qd_watch_evidence::{cron_jobs, logged_program, postmortem};
+use qd_watch_rules::quote;
 
 use crate::{TargetError, scene::Scene};
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Condition, Coverage, Detail, Endpoint, Entity, EntityKind, Role, RunResult, RunState, list, text};
-use qd_host_evidence::{ServerClue, cron_jobs, postmortem};
 use qd_host_model::{
     Protocol,
     postmortem::{Postmortem, ServiceState},
 };
-use qd_host_rules::{explain_exit, quote};
 use qd_inspect::{ProcessDir, files::modified};
 use qd_os::text::shell_quote;
+use qd_watch_evidence::{ServerClue, cron_jobs, postmortem};
+use qd_watch_rules::{explain_exit, quote};
 
 use super::{settings, supervised_by};
 use crate::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use qd_diagnosis::Endpoint;
-use qd_host_evidence::{LogEntry, LoggedRequest};
+use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 use super::{Request, Scope, Site, bare_host, is_domain, parse_address};
 use crate::logs::{ServiceLog, named_request};

@@ -1,7 +1,7 @@
 use qd_core::Timestamp;
 use qd_diagnosis::build;
-use qd_host_evidence::LogEntry;
 use qd_logs_entry::Scanner;
+use qd_watch_evidence::LogEntry;
 
 use super::{
     Scope::{OtherSite, Route, Site as OtherRoute},

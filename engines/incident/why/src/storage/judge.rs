@@ -4,7 +4,7 @@ use qd_catalog::Role;
 use qd_core::Bytes;
 use qd_diagnosis::{Text, text};
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
-use qd_host_rules::{gist, quote};
+use qd_watch_rules::{gist, quote};
 
 use super::{
     Obstruction,

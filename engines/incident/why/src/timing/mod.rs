@@ -192,7 +192,7 @@ fn from_log(entry: &Service, latency: &LoggedLatency) -> Breakdown {
 /// Splits the time of our own `responses`, or else of the entry's other traffic.
 pub(crate) fn breakdown(scene: &Scene, entry: &Service, responses: &[Response]) -> Breakdown {
     let timings = &scene.evidence.timings;
-    let mut traffic = qd_host_rules::traffic(&scene.sample, &scene.evidence, &|id| {
+    let mut traffic = qd_watch_rules::traffic(&scene.sample, &scene.evidence, &|id| {
         scene.container_names.get(id).cloned()
     });
     traffic

@@ -402,7 +402,7 @@ impl Walk<'_> {
                 .coverage()
                 .filter(|gap| gap.visibility == Visibility::Hidden)
                 // A brief round answers only if the rules that need longer cannot change its cause.
-                .filter(|gap| !self.is_brief || **gap != qd_host::warm_up_gap())
+                .filter(|gap| !self.is_brief || **gap != qd_watch::warm_up_gap())
                 .cloned()
                 .for_each(report),
         }

@@ -206,8 +206,8 @@ impl Walk<'_> {
 
     fn wait_for_passive_rules(&self) -> Arc<Scene> {
         let mut scene = self.watch.settled();
-        for _ in 0..qd_host_rules::DETECTION_TIME.as_secs() {
-            if scene.sample.uptime.saturating_sub(scene.first.uptime) < qd_host_rules::DETECTION_TIME {
+        for _ in 0..qd_watch_rules::DETECTION_TIME.as_secs() {
+            if scene.sample.uptime.saturating_sub(scene.first.uptime) < qd_watch_rules::DETECTION_TIME {
                 scene = self.watch.next();
             }
         }

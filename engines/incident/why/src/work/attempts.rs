@@ -7,7 +7,7 @@ use std::{
 
 use qd_catalog::{Catalog, Marker, Program, Role, Tag};
 use qd_core::Timestamp;
-use qd_host_evidence::LogEntry;
+use qd_watch_evidence::LogEntry;
 
 use crate::logs::{ServiceLog, is_local_refusal};
 

@@ -167,7 +167,7 @@ fn ceased(attempts: &[&Attempt<'_>], now: Timestamp) -> Option<EndedFailures> {
     let times = Vec::from_iter(attempts.iter().map(|attempt| attempt.time));
     let (first, last) = (attempts.first()?, attempts.last()?);
     have_ceased(&times, now).then(|| EndedFailures {
-        text: text!("{subject} logged {}", qd_host_rules::gist(&last.entry.message)),
+        text: text!("{subject} logged {}", qd_watch_rules::gist(&last.entry.message)),
         count: attempts.len(),
         since: first.time,
         until: last.time,

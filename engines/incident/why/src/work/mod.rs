@@ -18,9 +18,9 @@ use qd_diagnosis::{
     Affected, Coverage, Endpoint, ErrorSource, text,
     timing::{Exchange, Side},
 };
-use qd_host_evidence::LogEntry;
 use qd_inspect::ProcessDir;
 use qd_service_logs::ServiceWriters;
+use qd_watch_evidence::LogEntry;
 
 use self::{
     judge::{Circumstances, LoggedWork},

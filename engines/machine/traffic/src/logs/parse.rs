@@ -1,10 +1,10 @@
 //! Turns the entries of a log into requests.
 
 use qd_core::{Severity, Timestamp};
-use qd_host_evidence::RequestOutcome;
 use qd_logs_entry::{Entry, ScannedEntry};
 use qd_probe_protocols::{Operation, Outcome, Protocol};
 use qd_proxy_telemetry::Flow;
+use qd_watch_evidence::RequestOutcome;
 
 use crate::{Request, request::LOGGED_ERROR};
 

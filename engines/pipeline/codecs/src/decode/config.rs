@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use qd_logs_config::{Node, carry};
-use qd_logs_model::EventKind;
+use qd_pipeline_config::{Node, carry};
+use qd_pipeline_model::EventKind;
 use serde::{Deserialize, Deserializer};
 
 use crate::{FramingConfig, framing::CharacterDelimited, framing::OversizedAction, tagged};

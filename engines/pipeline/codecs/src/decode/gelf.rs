@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{LogSchema, Value};
+use qd_pipeline_model::{LogSchema, Value};
 use serde::Deserialize;
 use vrl::{path::OwnedValuePath, value::ObjectMap};
 

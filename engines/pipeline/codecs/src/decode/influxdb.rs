@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{Metric, MetricKind, MetricValue, TagValue, Tags};
+use qd_pipeline_model::{Metric, MetricKind, MetricValue, TagValue, Tags};
 
 use super::ParsedEvents;
 

@@ -1,7 +1,7 @@
 //! JSON: an object, or a list of objects, whose fields are the event's.
 
 use chrono::Utc;
-use qd_logs_model::{LogSchema, Value};
+use qd_pipeline_model::{LogSchema, Value};
 
 use super::ParsedEvents;
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
 use memchr::{memchr_iter, memrchr};
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BuildError, EventKind, Finalizers, Line, Lines, LogBatch, LogEvent, LogSchema, MAX_BATCH_BYTES,
     MAX_BATCH_EVENTS, Metric, MetricBatch, Origin, Rows, Value,
 };

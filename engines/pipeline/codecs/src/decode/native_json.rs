@@ -1,6 +1,6 @@
 //! Vector's own JSON: an event, or a list of events, each an object with the one key `log`, `metric` or `trace`.
 
-use qd_logs_model::{LogEvent, Value};
+use qd_pipeline_model::{LogEvent, Value};
 
 use super::ParsedEvents;
 use crate::native;

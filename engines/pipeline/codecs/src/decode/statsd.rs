@@ -1,7 +1,7 @@
 //! StatsD lines, with DogStatsD's tags: `name:value|type|@rate|#tag:value,…`.
 
 use chrono::DateTime;
-use qd_logs_model::{Metric, MetricKind, MetricValue, Sample, Statistic, TagValue, Tags};
+use qd_pipeline_model::{Metric, MetricKind, MetricValue, Sample, Statistic, TagValue, Tags};
 
 use super::ParsedEvents;
 

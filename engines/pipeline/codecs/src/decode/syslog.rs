@@ -1,7 +1,7 @@
 //! Syslog decoding. The version number distinguishes RFC 5424 from RFC 3164.
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{LogSchema, Value};
+use qd_pipeline_model::{LogSchema, Value};
 use syslog_loose::{IncompleteDate, Message, ProcId, Protocol, Variant};
 use vrl::{compiler::TimeZone, value::ObjectMap};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use qd_logs_model::{BuildError, LogSchema, Value};
+use qd_pipeline_model::{BuildError, LogSchema, Value};
 use vrl::{
     compiler::{
         TargetValue, TimeZone,
@@ -29,12 +29,13 @@ impl std::fmt::Debug for Program {
 impl Program {
     /// Compiles the program. Fails with the compiler's diagnostics, or on an unknown time zone.
     pub(super) fn compile(source: &str, timezone: Option<&str>) -> Result<Program, BuildError> {
-        let zone = qd_logs_model::zone::parse(timezone).ok_or_else(|| {
+        let zone = qd_pipeline_model::zone::parse(timezone).ok_or_else(|| {
             let name = timezone.unwrap_or_default();
             BuildError::at("decoding.vrl.timezone", format!("unknown time zone `{name}`"))
         })?;
-        let compiled = qd_logs_limits::compile(source, crate::vrl_functions(), &Default::default(), &Default::default)
-            .map_err(|found| BuildError::at("decoding.vrl.source", found.to_string()))?;
+        let compiled =
+            qd_pipeline_limits::compile(source, crate::vrl_functions(), &Default::default(), &Default::default)
+                .map_err(|found| BuildError::at("decoding.vrl.source", found.to_string()))?;
         Ok(Program {
             program: Arc::new(compiled.program),
             zone,
@@ -49,7 +50,7 @@ impl Program {
             metadata: Value::Object(ObjectMap::new()),
             secrets: Secrets::default(),
         };
-        qd_logs_limits::run(&mut Runtime::default(), &mut target, &self.program, &self.zone).map_err(|error| {
+        qd_pipeline_limits::run(&mut Runtime::default(), &mut target, &self.program, &self.zone).map_err(|error| {
             match error {
                 Terminate::Abort(_) => DecodeError::Aborted(error.to_string()),
                 Terminate::Error(_) | Terminate::Interrupted => DecodeError::Parsing {

@@ -1,6 +1,6 @@
 //! The `encoding` table of sinks.
 
-use qd_logs_config::{ConfigError, Node, carry};
+use qd_pipeline_config::{ConfigError, Node, carry};
 use serde::{Deserialize, Deserializer};
 use vrl::path::{OwnedTargetPath, parse_target_path};
 
@@ -134,7 +134,7 @@ pub struct EncodingConfig {
 
 impl EncodingConfig {
     /// Warns about the keys that the codec ignores.
-    pub fn warn_ignored(&self, log: &qd_logs_model::InternalLog) {
+    pub fn warn_ignored(&self, log: &qd_pipeline_model::InternalLog) {
         for key in &self.ignored {
             let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
             log.emit(qd_core::Severity::Warn, message, Vec::new());

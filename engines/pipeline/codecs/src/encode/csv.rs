@@ -1,7 +1,7 @@
 //! CSV encoding of selected fields. Missing and non-scalar fields are empty.
 
 use csv_core::{WriteResult, Writer, WriterBuilder};
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 use vrl::path::{OwnedTargetPath, PathPrefix};
 
 use super::{CsvOptions, QuoteStyle};

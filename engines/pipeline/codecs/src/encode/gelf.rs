@@ -1,6 +1,6 @@
 //! GELF 1.1 encoding. Standard fields are validated, and all others get a `_` prefix.
 
-use qd_logs_model::{LogSchema, Value};
+use qd_pipeline_model::{LogSchema, Value};
 use vrl::{path::OwnedValuePath, value::ObjectMap};
 
 use crate::decode::gelf::{VERSION, valid_name};

@@ -1,6 +1,6 @@
 //! JSON as serde_json writes it, without its overhead per character and per number.
 
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 
 /// The escape for each byte: 0 for none, `u` for `\u00XX`, otherwise the character after the backslash.
 const ESCAPES: [u8; 256] = {

@@ -1,6 +1,6 @@
 //! Encodes lines as JSON without building values. Fields shared by the batch are serialized once.
 
-use qd_logs_model::{Line, Lines, Origin, Value};
+use qd_pipeline_model::{Line, Lines, Origin, Value};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 use super::json;

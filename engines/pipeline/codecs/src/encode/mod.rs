@@ -13,7 +13,7 @@ mod transform;
 
 use std::fmt::Write as _;
 
-use qd_logs_model::{Batch, BuildError, EventKind, InputKinds, LogBatch, LogSchema, Metric, Rows, Value};
+use qd_pipeline_model::{Batch, BuildError, EventKind, InputKinds, LogBatch, LogSchema, Metric, Rows, Value};
 
 #[allow(deprecated)]
 pub use crate::compat::Encoded;

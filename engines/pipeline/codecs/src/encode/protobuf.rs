@@ -1,7 +1,7 @@
 //! Protobuf encoding, with the message type taken from a descriptor file.
 
 use prost_reflect::{MessageDescriptor, prost::Message};
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 use vrl::protobuf::{
     descriptor::get_message_descriptor,
     encode::{Options, encode_message},

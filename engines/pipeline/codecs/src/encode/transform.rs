@@ -1,7 +1,7 @@
 //! Transformations applied to log events before encoding.
 
-use qd_logs_config::{ConfigError, Node, NodeValue};
-use qd_logs_model::Value;
+use qd_pipeline_config::{ConfigError, Node, NodeValue};
+use qd_pipeline_model::Value;
 use serde::Deserialize;
 use vrl::{
     path::{OwnedValuePath, parse_value_path},

@@ -1,6 +1,6 @@
 //! The `framing` tables of sources and sinks.
 
-use qd_logs_config::{Node, carry};
+use qd_pipeline_config::{Node, carry};
 use serde::{Deserialize, Deserializer};
 
 use crate::tagged;

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use crate::common::config;
 use proptest::prelude::*;
-use qd_logs_codecs::{Compression, CompressionLevel, StreamCompression, members};
+use qd_pipeline_codecs::{Compression, CompressionLevel, StreamCompression, members};
 use serde_json::json;
 
 fn back(c: Compression, bytes: &[u8]) -> Vec<u8> {

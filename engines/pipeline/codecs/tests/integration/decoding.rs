@@ -3,14 +3,14 @@
 use crate::common::*;
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use qd_logs_codecs::{Decoder, DecodingConfig, End, FramingConfig, FramingEncoder, FramingEncoderConfig};
-use qd_logs_model::{Batch, EventKind, LogSchema, MetricValue, Rows, Value};
+use qd_pipeline_codecs::{Decoder, DecodingConfig, End, FramingConfig, FramingEncoder, FramingEncoderConfig};
+use qd_pipeline_model::{Batch, EventKind, LogSchema, MetricValue, Rows, Value};
 use serde_json::json;
 
 fn lines_of(framing: serde_json::Value, input: &[u8], step: usize) -> (Vec<String>, u64, u64, u64) {
     let mut d = decoder(json!({"codec": "bytes"}), Some(framing));
     let all = decode(&mut d, input, step);
-    let sum = |f: fn(&qd_logs_codecs::DecodeOutput) -> u64| all.iter().map(f).sum();
+    let sum = |f: fn(&qd_pipeline_codecs::DecodeOutput) -> u64| all.iter().map(f).sum();
     (messages(&all), sum(|d| d.skipped), sum(|d| d.cut), sum(|d| d.failed))
 }
 
@@ -173,13 +173,13 @@ fn a_message_is_one_frame() {
 #[test]
 fn gelf_is_put_together_from_chunks() {
     let message = br#"{"version":"1.1","host":"h","short_message":"a long message to be cut"}"#;
-    for compressed in [None, Some(qd_logs_codecs::Compression::GZIP)] {
+    for compressed in [None, Some(qd_pipeline_codecs::Compression::GZIP)] {
         let mut body = Vec::new();
         match compressed {
             Some(c) => c.compress(message, &mut body).unwrap(),
             None => body.extend_from_slice(message),
         }
-        let mut chunks = qd_logs_codecs::framing::gelf_chunks(&body, 30, 77).unwrap();
+        let mut chunks = qd_pipeline_codecs::framing::gelf_chunks(&body, 30, 77).unwrap();
         assert!(chunks.len() > 2);
         chunks.reverse();
         let twice = chunks[0].clone();
@@ -386,7 +386,10 @@ fn influxdb_lines_are_gauges() {
         .collect();
     let want = [("cpu_idle", 1.5), ("cpu_n", 3.0), ("cpu_up", 1.0), ("mem_free", 7.0)];
     assert_eq!(got, want.map(|(n, v)| (n.to_owned(), v)));
-    assert_eq!(m.metrics[0].tags["host"], qd_logs_model::TagValue::One("a b".into()));
+    assert_eq!(
+        m.metrics[0].tags["host"],
+        qd_pipeline_model::TagValue::One("a b".into())
+    );
     assert_eq!(
         m.metrics[0].timestamp.unwrap().to_rfc3339(),
         "2016-06-13T17:43:50.100400200+00:00"

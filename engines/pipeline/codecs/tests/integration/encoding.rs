@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::common::*;
 use proptest::prelude::*;
-use qd_logs_codecs::{EncodingConfig, FramingEncoderConfig, SinkType};
-use qd_logs_model::{Batch, EventKind, LogSchema, Origin, Value};
+use qd_pipeline_codecs::{EncodingConfig, FramingEncoderConfig, SinkType};
+use qd_pipeline_model::{Batch, EventKind, LogSchema, Origin, Value};
 use serde_json::json;
 use vrl::path::OwnedValuePath;
 
@@ -374,15 +374,15 @@ proptest! {
             ends.push(block.len() as u32);
             block.push(b'\n');
         }
-        let mut builder = qd_logs_model::DocsBuilder::new(block.into());
+        let mut builder = qd_pipeline_model::DocsBuilder::new(block.into());
         let mut at = 0;
         for end in ends {
             prop_assert!(builder.parse(at, end).is_ok());
             builder.commit();
             at = end + 1;
         }
-        let mut docs = qd_logs_model::LogBatch::events(vec![]);
-        docs.rows = qd_logs_model::Rows::Docs(builder.take());
+        let mut docs = qd_pipeline_model::LogBatch::events(vec![]);
+        docs.rows = qd_pipeline_model::Rows::Docs(builder.take());
         let batch = Batch::Logs(docs);
         let slow = as_events(&batch);
         for codec in ["json", "text", "raw_message", "native_json", "logfmt"] {
@@ -392,9 +392,9 @@ proptest! {
             e.encode_batch(&slow, &mut b, |_, _| {});
             prop_assert_eq!(String::from_utf8_lossy(&a), String::from_utf8_lossy(&b), "{}", codec);
         }
-        let t = qd_logs_codecs::Template::parse("{{ message }} {{ a.n[0] }} {{ z }}").unwrap();
+        let t = qd_pipeline_codecs::Template::parse("{{ message }} {{ a.n[0] }} {{ z }}").unwrap();
         for i in 0..texts.len() {
-            let of = |b| t.render(qd_logs_codecs::EventRef::from_batch(b, i).unwrap());
+            let of = |b| t.render(qd_pipeline_codecs::EventRef::from_batch(b, i).unwrap());
             prop_assert_eq!(of(&batch), of(&slow));
         }
     }

@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs-codecs`.
+//! The integration tests of `qd-pipeline-codecs`.
 
 #![allow(clippy::panic, clippy::unwrap_used, unreachable_pub, reason = "test code")]
 

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use crate::common::*;
 use proptest::prelude::*;
-use qd_logs_codecs::{
+use qd_pipeline_codecs::{
     ConfinementError, EventRef, PathConfinement, RenderError, Template, TemplateError, UnsignedIntTemplate,
     timezone_offset,
 };
-use qd_logs_model::{Batch, Value};
+use qd_pipeline_model::{Batch, Value};
 use serde_json::json;
 
 fn render(template: &str, event: serde_json::Value) -> Result<String, RenderError> {

@@ -3,8 +3,8 @@
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
-use qd_logs_config::common::*;
-use qd_logs_config::{ConfigError, FileId, Format, Node, decode, decode_all, parse};
+use qd_pipeline_config::common::*;
+use qd_pipeline_config::{ConfigError, FileId, Format, Node, decode, decode_all, parse};
 use serde::Deserialize;
 
 fn node(text: &str) -> Node {

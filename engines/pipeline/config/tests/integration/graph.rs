@@ -1,6 +1,6 @@
 //! Components connect as in Vector, and invalid connections are reported with name and span.
 
-use qd_logs_config::{
+use qd_pipeline_config::{
     ComponentSpec, ConfigError, Format, Graph, LoadOptions, LoadedConfig, load_text, resolve, resolve_for_tests,
 };
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use qd_logs_config::common::WhenFull;
-use qd_logs_config::{
+use qd_pipeline_config::common::WhenFull;
+use qd_pipeline_config::{
     ConfigPath, Format, Interpolation, LoadError, LoadOptions, LoadedConfig, SecretBackend, TestInputKind,
     WildcardMatching, load, load_text,
 };
@@ -132,7 +132,7 @@ fn a_whole_configuration() {
 #[test]
 fn defaults_of_an_empty_file() {
     let c = text("").unwrap().config;
-    assert_eq!(c.globals, qd_logs_config::Globals::default());
+    assert_eq!(c.globals, qd_pipeline_config::Globals::default());
     assert_eq!(c.globals.data_dir, Path::new("/var/lib/vector/"));
 }
 

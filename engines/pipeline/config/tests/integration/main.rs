@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs-config`.
+//! The integration tests of `qd-pipeline-config`.
 
 #![allow(
     clippy::expect_used,

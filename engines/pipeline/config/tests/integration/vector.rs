@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use qd_logs_config::{Config, ConfigPath, Format, Interpolation, LoadOptions, load, resolve};
+use qd_pipeline_config::{Config, ConfigPath, Format, Interpolation, LoadOptions, load, resolve};
 
 fn repository() -> Option<PathBuf> {
     let root = qd_test_support::external_files("QD_VECTOR_REPO", "a checkout of Vector 0.58")?;

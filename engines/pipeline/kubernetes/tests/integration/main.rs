@@ -4,7 +4,7 @@
 
 mod support;
 
-use qd_logs_model::Delivery;
+use qd_pipeline_model::Delivery;
 use serde_json::{Value, json};
 
 use crate::support::{Node, wait_for};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, ComponentError, Context, Delivery, Globals, InternalLog, LogSchema, Outlet, PipelineClosed,
     Shutdown, SourceOut, Telemetry, telemetry::Reading,
 };
@@ -126,7 +126,7 @@ impl Node {
             .as_object_mut()
             .unwrap()
             .extend(options.as_object().unwrap().clone());
-        let config = (qd_logs_kubernetes::entry().parse)(&config.into()).map_err(|e| e.to_string())?;
+        let config = (qd_pipeline_kubernetes::entry().parse)(&config.into()).map_err(|e| e.to_string())?;
         let telemetry = Telemetry::new().component("in", "source", "kubernetes_logs");
         let globals = Globals {
             data_dir: self.dir.path().join("data"),

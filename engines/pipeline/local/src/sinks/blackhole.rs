@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_core::Severity;
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, BuildError, BuiltSink, ComponentError, Context, InputKinds, Sink, SinkConfig, SinkInput,
 };
 use serde::Deserialize;

@@ -5,8 +5,8 @@
 
 use std::io::{self, Write};
 
-use qd_logs_codecs::{Encoder, EncodingConfig, FramingEncoderConfig, SinkType};
-use qd_logs_model::{
+use qd_pipeline_codecs::{Encoder, EncodingConfig, FramingEncoderConfig, SinkType};
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Delivery, Finalizers, InputKinds,
     Sink, SinkConfig, SinkInput,
 };

@@ -9,7 +9,7 @@ mod report;
 mod socket;
 mod sqlite;
 
-use qd_logs_model::{Entry, SinkConfig};
+use qd_pipeline_model::{Entry, SinkConfig};
 
 /// Returns the catalog entries of this crate's sinks.
 pub fn entries() -> Vec<Entry<dyn SinkConfig>> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use qd_core::{Clock, RealClock, SourceId};
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, InputKinds, LogSchema, Sink, SinkConfig,
     SinkInput,
 };

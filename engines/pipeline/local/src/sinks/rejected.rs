@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, ComponentError, Context, DeadLetter, DeadLetters, Delivery, Finalizers, LogBatch, SinkInput,
     component::Inlet,
 };
@@ -53,7 +53,7 @@ impl RejectedEvents {
 
     /// Stores the events. On a full disk they are kept for a retry; after other errors they count as undelivered.
     pub(super) fn store(&mut self) -> io::Result<()> {
-        let stored = qd_logs_model::blocking(|| self.dead.store(&self.letters));
+        let stored = qd_pipeline_model::blocking(|| self.dead.store(&self.letters));
         if let Err(error) = &stored {
             let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
             if is_full && !self.aborted.load(Ordering::Acquire) {

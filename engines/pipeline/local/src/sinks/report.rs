@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use qd_core::Severity;
-use qd_logs_codecs::EncodeReport;
-use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, LogThrottle, Telemetry, telemetry::Intent};
+use qd_pipeline_codecs::EncodeReport;
+use qd_pipeline_model::{Batch, Context, Counter, Delivery, InternalLog, LogThrottle, Telemetry, telemetry::Intent};
 
 use super::rejected::RejectedEvents;
 

@@ -22,8 +22,8 @@ use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 
 use futures::FutureExt;
 use qd_core::{Severity, retry::RetryPolicy};
-use qd_logs_codecs::EventRef;
-use qd_logs_model::{
+use qd_pipeline_codecs::EventRef;
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Delivery, Finalizers, InputKinds,
     LogSchema, Sink, SinkConfig, SinkInput, Value, telemetry::Intent,
 };
@@ -66,12 +66,12 @@ fn logs() -> String {
 
 /// Deserializes a table of column names and field paths, preserving its order.
 fn columns<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, OwnedTargetPath)>, D::Error> {
-    use qd_logs_config::{ConfigError, Node, carry};
+    use qd_pipeline_config::{ConfigError, Node, carry};
     let node = Node::deserialize(d)?;
     let entries = node
         .entries()
         .ok_or_else(|| carry(ConfigError::new("expected a table of columns and fields").at(node.span)))?;
-    let column = |(key, n): &(qd_logs_config::Key, Node)| {
+    let column = |(key, n): &(qd_pipeline_config::Key, Node)| {
         let path = n.as_str().and_then(|s| parse_target_path(s).ok());
         path.map(|p| (key.name.clone(), p))
             .ok_or_else(|| carry(ConfigError::new("expected the path of a field").at(n.span)))

@@ -4,9 +4,9 @@ use std::{os::fd::AsFd, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use chrono::Utc;
-use qd_logs_codecs::{DecodeOutput, Decoder, End};
-use qd_logs_model::{Origin, PipelineClosed, Shutdown, SourceOut};
 use qd_os::handover::{self, Connections};
+use qd_pipeline_codecs::{DecodeOutput, Decoder, End};
+use qd_pipeline_model::{Origin, PipelineClosed, Shutdown, SourceOut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::stream::{SourceReporter, StopReason};

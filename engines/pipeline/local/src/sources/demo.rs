@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_config::{ConfigError, Node};
-use qd_logs_model::{
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_config::{ConfigError, Node};
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, Origin, OutputPort, Shutdown, Source, SourceConfig,
     SourceOut, Value,
 };
@@ -77,7 +77,7 @@ pub fn entry() -> Entry<dyn SourceConfig> {
         name: "demo_logs",
         about: "Generates sample log lines for testing a pipeline",
         parse: |node: &Node| {
-            let config: Config = qd_logs_config::decode(node)?;
+            let config: Config = qd_pipeline_config::decode(node)?;
             let at = node.get("format").and_then(|n| n.span);
             let Some((_, format)) = FORMATS.iter().find(|(name, _)| *name == config.format) else {
                 let names: Vec<&str> = FORMATS.iter().map(|(n, _)| *n).collect();
@@ -88,7 +88,7 @@ pub fn entry() -> Entry<dyn SourceConfig> {
                 );
                 return Err(ConfigError::new(text)
                     .at(at)
-                    .suggest(qd_logs_config::nearest(&config.format, names))
+                    .suggest(qd_pipeline_config::nearest(&config.format, names))
                     .within("format"));
             };
             if *format == Format::Shuffle && config.lines.is_none() {

@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 
 use qd_core::Severity;
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_model::{
+use qd_os::process::{signal_group, to_pid};
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, Origin, OutputPort, PipelineClosed, Shutdown, Source,
     SourceConfig, SourceOut, Value,
 };
-use qd_os::process::{signal_group, to_pid};
 use rustix::process::Signal;
 use serde::Deserialize;
 use tokio::process::{Child, Command};
@@ -226,7 +226,7 @@ impl Exec {
             return Ok(());
         }
         let begin = tokio::time::Instant::now();
-        let mut child = match qd_logs_model::blocking(|| self.spawn()) {
+        let mut child = match qd_pipeline_model::blocking(|| self.spawn()) {
             Ok(child) => child,
             Err(e) => {
                 let text = format!("cannot run `{}`: {e}", self.line());

@@ -6,9 +6,9 @@
 use std::{io::Read, path::PathBuf};
 
 use bytes::Bytes;
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, OutputPort, Resource, Shutdown, Source, SourceConfig,
     SourceOut,
 };
@@ -74,7 +74,7 @@ pub fn stdin() -> Entry<dyn SourceConfig> {
         name: "stdin",
         about: "Reads standard input",
         parse: |node: &Node| {
-            let c: StdinConfig = qd_logs_config::decode(node)?;
+            let c: StdinConfig = qd_pipeline_config::decode(node)?;
             Ok(Box::new(Config {
                 ty: "stdin",
                 fd: 0,
@@ -94,7 +94,7 @@ pub fn descriptor() -> Entry<dyn SourceConfig> {
         name: "file_descriptor",
         about: "Reads an inherited file descriptor",
         parse: |node: &Node| {
-            let c: DescriptorConfig = qd_logs_config::decode(node)?;
+            let c: DescriptorConfig = qd_pipeline_config::decode(node)?;
             Ok(Box::new(Config {
                 ty: "file_descriptor",
                 fd: c.fd,
@@ -146,7 +146,7 @@ impl SourceConfig for Config {
 
 struct Descriptor {
     codec: Codec,
-    origin: std::sync::Arc<qd_logs_model::Origin>,
+    origin: std::sync::Arc<qd_pipeline_model::Origin>,
     received: SourceReporter,
     reader: Box<dyn Read + Send>,
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, Bucket, BuildError, ComponentError, Context, Entry, EventKind, InternalEvent, LogBatch, LogEvent,
     Metric, MetricBatch, MetricKind, MetricValue, OutputPort, Shutdown, Source, SourceConfig, SourceOut, TagValue,
     Tags, Value,
@@ -122,7 +122,7 @@ impl Source for Logs {
                     Ok(message) => waiting.push(message),
                     Err(RecvError::Lagged(n)) => {
                         // Not logged, since that would produce another event.
-                        let intent = qd_logs_model::telemetry::Intent::Unintended;
+                        let intent = qd_pipeline_model::telemetry::Intent::Unintended;
                         self.received.telemetry().discarded(n, intent);
                     }
                     Err(RecvError::Closed) => return Ok(()),

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-pub use qd_logs_codecs::keys::OptionalPath;
-pub(crate) use qd_logs_codecs::keys::legacy_namespace;
-use qd_logs_model::{Context, LogSchema, Value};
+pub use qd_pipeline_codecs::keys::OptionalPath;
+pub(crate) use qd_pipeline_codecs::keys::legacy_namespace;
+use qd_pipeline_model::{Context, LogSchema, Value};
 use vrl::path::OwnedValuePath;
 
 /// Returns the configured host key, or else the log schema's.

@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::{BuildError, Resource};
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::{BuildError, Resource};
 use serde::{Deserialize, Deserializer, de};
 use tokio_rustls::TlsAcceptor;
 
@@ -136,7 +136,7 @@ pub struct Keepalive {
 
 /// Returns the TLS acceptor, or `None` if TLS is disabled.
 pub(crate) fn acceptor(tls: Option<&TlsConfig>) -> Result<Option<TlsAcceptor>, BuildError> {
-    Ok(qd_logs_tls::server(tls, &[])?.map(TlsAcceptor::from))
+    Ok(qd_pipeline_tls::server(tls, &[])?.map(TlsAcceptor::from))
 }
 
 /// Removes a stale unix socket file. Fails if the path is in use or is not a socket.

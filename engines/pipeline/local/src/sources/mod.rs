@@ -3,7 +3,7 @@
 //! Each accepts Vector's keys, with the same defaults and validation. [`file`] resumes from its checkpoints across
 //! rotation, and `journald` from its cursor. The others cannot resume. `pane` is specific to Quarterdeck.
 
-use qd_logs_model::{Entry, SourceConfig};
+use qd_pipeline_model::{Entry, SourceConfig};
 
 mod connection;
 pub mod demo;

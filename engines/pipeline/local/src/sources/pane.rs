@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use qd_core::{Overflow, Receiver, Record};
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, LogBatch, LogEvent, OutputPort, Shutdown,
     Source, SourceConfig, SourceOut, Value, batch::MAX_BATCH_EVENTS,
 };
@@ -79,7 +79,7 @@ impl Pane {
         let schema = &self.cx.globals.log_schema;
         let mut event = Value::Object(Default::default());
         for (name, v) in record.fields() {
-            let mut parts = name.splitn(qd_logs_limits::MAX_DEPTH, '.');
+            let mut parts = name.splitn(qd_pipeline_limits::MAX_DEPTH, '.');
             let mut path = OwnedValuePath::single_field(parts.next().unwrap_or_default());
             for part in parts {
                 path = path.with_field_appended(part);

@@ -16,13 +16,13 @@ use std::{
 
 use bytes::BytesMut;
 use qd_core::Severity;
-use qd_logs_codecs::{DecodeOutput, End, framing::truncated_len};
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::{
+use qd_os::handover::{self, Connections, Registration};
+use qd_pipeline_codecs::{DecodeOutput, End, framing::truncated_len};
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Origin, PipelineClosed, Rows, Shutdown, Source, SourceOut,
     Value,
 };
-use qd_os::handover::{self, Connections, Registration};
 use tokio::{
     io::AsyncRead,
     net::{TcpListener, TcpStream, UdpSocket, UnixDatagram, UnixListener, UnixStream},

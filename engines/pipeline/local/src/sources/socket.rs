@@ -2,9 +2,9 @@
 
 use std::{net::Ipv4Addr, num::NonZeroU64, path::PathBuf, time::Duration};
 
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_config::{ConfigError, Node, common::TlsServerConfig};
-use qd_logs_model::{BoxFuture, BuildError, Context, Entry, OutputPort, Resource, Source, SourceConfig};
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_config::{ConfigError, Node, common::TlsServerConfig};
+use qd_pipeline_model::{BoxFuture, BuildError, Context, Entry, OutputPort, Resource, Source, SourceConfig};
 use serde::Deserialize;
 
 use super::{
@@ -104,7 +104,7 @@ pub(crate) fn mode(node: &Node, modes: &[&str]) -> Result<(String, Node), Config
         return Err(wrong(format!("expected one of {list}, found {}", value.kind())));
     };
     if !modes.contains(&mode) {
-        let right = qd_logs_config::nearest(mode, modes.iter().copied());
+        let right = qd_pipeline_config::nearest(mode, modes.iter().copied());
         return Err(wrong(format!("unknown value `{mode}`, expected one of {list}")).suggest(right));
     }
     Ok((mode.to_owned(), node))
@@ -119,10 +119,10 @@ pub fn entry() -> Entry<dyn SourceConfig> {
             let modes = ["tcp", "udp", "unix_datagram", "unix_stream", "unix"];
             let (mode, node) = mode(node, &modes)?;
             Ok(Box::new(match mode.as_str() {
-                "tcp" => Config::Tcp(qd_logs_config::decode(&node)?),
-                "udp" => Config::Udp(qd_logs_config::decode(&node)?),
-                "unix_datagram" => Config::Datagram(qd_logs_config::decode(&node)?),
-                _ => Config::Stream(qd_logs_config::decode(&node)?),
+                "tcp" => Config::Tcp(qd_pipeline_config::decode(&node)?),
+                "udp" => Config::Udp(qd_pipeline_config::decode(&node)?),
+                "unix_datagram" => Config::Datagram(qd_pipeline_config::decode(&node)?),
+                _ => Config::Stream(qd_pipeline_config::decode(&node)?),
             }))
         },
     }

@@ -2,9 +2,9 @@
 
 use std::{num::NonZeroU64, path::PathBuf, time::Duration};
 
-use qd_logs_codecs::{Deserializer, FramingConfig, decode::StatsdOptions};
-use qd_logs_config::{common::TlsServerConfig, decode};
-use qd_logs_model::{BoxFuture, BuildError, Context, Entry, EventKind, OutputPort, Resource, Source, SourceConfig};
+use qd_pipeline_codecs::{Deserializer, FramingConfig, decode::StatsdOptions};
+use qd_pipeline_config::{common::TlsServerConfig, decode};
+use qd_pipeline_model::{BoxFuture, BuildError, Context, Entry, EventKind, OutputPort, Resource, Source, SourceConfig};
 use serde::Deserialize;
 
 use super::{

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_codecs::{DecodeOutput, Decoder, DecodingConfig, Deserializer, End, FramingConfig};
-use qd_logs_model::{
+use qd_pipeline_codecs::{DecodeOutput, Decoder, DecodingConfig, Deserializer, End, FramingConfig};
+use qd_pipeline_model::{
     Batch, BuildError, Context, Counter, InternalLog, Origin, PipelineClosed, Shutdown, SourceOut, Telemetry, Value,
     telemetry::Intent,
 };

@@ -2,9 +2,9 @@
 
 use std::{num::NonZeroU64, path::PathBuf, time::Duration};
 
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_config::common::TlsServerConfig;
-use qd_logs_model::{BoxFuture, BuildError, Context, Entry, EventKind, OutputPort, Resource, Source, SourceConfig};
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_config::common::TlsServerConfig;
+use qd_pipeline_model::{BoxFuture, BuildError, Context, Entry, EventKind, OutputPort, Resource, Source, SourceConfig};
 use serde::Deserialize;
 use vrl::path::OwnedValuePath;
 
@@ -79,9 +79,9 @@ pub fn entry() -> Entry<dyn SourceConfig> {
         parse: |node| {
             let (mode, node) = mode(node, &["tcp", "udp", "unix"])?;
             Ok(Box::new(match mode.as_str() {
-                "tcp" => Config::Tcp(qd_logs_config::decode(&node)?),
-                "udp" => Config::Udp(qd_logs_config::decode(&node)?),
-                _ => Config::Unix(qd_logs_config::decode(&node)?),
+                "tcp" => Config::Tcp(qd_pipeline_config::decode(&node)?),
+                "udp" => Config::Udp(qd_pipeline_config::decode(&node)?),
+                _ => Config::Unix(qd_pipeline_config::decode(&node)?),
             }))
         },
     }

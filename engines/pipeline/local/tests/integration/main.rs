@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs-local`.
+//! The integration tests of `qd-pipeline-local`.
 
 #![allow(
     clippy::expect_used,

@@ -17,8 +17,8 @@ use std::{
 
 use crate::support::{Running, at, context, field, message, parse};
 use qd_core::{Record, Severity, SourceId};
-use qd_logs_local::pane::Hub;
-use qd_logs_model::{MetricValue, TagValue, Value};
+use qd_pipeline_local::pane::Hub;
+use qd_pipeline_model::{MetricValue, TagValue, Value};
 use serde_json::json;
 
 fn dir() -> tempfile::TempDir {
@@ -286,7 +286,7 @@ fn gelf_chunks_are_joined_across_datagrams() {
     );
     let text = br#"{"version":"1.1","host":"h","short_message":"in chunks"}"#;
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    for chunk in qd_logs_codecs::framing::gelf_chunks(text, 30, 1).expect("chunks") {
+    for chunk in qd_pipeline_codecs::framing::gelf_chunks(text, 30, 1).expect("chunks") {
         socket.send_to(&chunk, address).expect("a send");
     }
     run.wait_count(1);

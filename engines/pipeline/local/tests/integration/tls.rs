@@ -9,7 +9,7 @@ use std::{
 
 use crate::support::{Numbers, Running, context, field};
 use certs::Authority;
-use qd_logs_model::{Batch, BoxFuture, Inlet, LogBatch, LogEvent, SinkInput, Value};
+use qd_pipeline_model::{Batch, BoxFuture, Inlet, LogBatch, LogEvent, SinkInput, Value};
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
@@ -33,9 +33,9 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-fn sink_config(port: u16, host: &str, tls: &Json) -> Box<dyn qd_logs_model::SinkConfig> {
+fn sink_config(port: u16, host: &str, tls: &Json) -> Box<dyn qd_pipeline_model::SinkConfig> {
     let json = json!({"mode": "tcp", "address": format!("{host}:{port}"), "encoding": {"codec": "text"}, "tls": tls});
-    let catalog = qd_logs_local::catalog();
+    let catalog = qd_pipeline_local::catalog();
     let entry = catalog.sinks.iter().find(|e| e.name == "socket").unwrap();
     (entry.parse)(&json.into()).unwrap_or_else(|e| panic!("{e}"))
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
-use qd_logs_config::{ConfigError, Node, carry};
+use qd_pipeline_config::{ConfigError, Node, carry};
 use serde::{Deserialize, Deserializer};
 
 /// How requests are authorized.
@@ -85,12 +85,12 @@ impl<'de> Deserialize<'de> for Auth {
                 .get("strategy")
                 .ok_or_else(|| ConfigError::new("missing key `strategy`").at(node.span))?;
             let auth = match strategy.as_str().unwrap_or_default() {
-                "basic" => qd_logs_config::decode(&node).map(|b: Basic| Auth::Basic {
+                "basic" => qd_pipeline_config::decode(&node).map(|b: Basic| Auth::Basic {
                     user: b.user,
                     password: b.password,
                 })?,
-                "bearer" => qd_logs_config::decode(&node).map(|b: Bearer| Auth::Bearer(b.token))?,
-                "custom" => qd_logs_config::decode(&node).map(|c: Custom| Auth::Custom(c.value))?,
+                "bearer" => qd_pipeline_config::decode(&node).map(|b: Bearer| Auth::Bearer(b.token))?,
+                "custom" => qd_pipeline_config::decode(&node).map(|c: Custom| Auth::Custom(c.value))?,
                 "aws" => {
                     return Err(ConfigError::new("the strategy `aws` is not supported").at(strategy.span));
                 }
@@ -98,7 +98,7 @@ impl<'de> Deserialize<'de> for Auth {
                     return Err(ConfigError::new(format!(
                         "unknown value `{other}`, expected one of `basic`, `bearer`, `custom`"
                     ))
-                    .suggest(qd_logs_config::nearest(other, ["basic", "bearer", "custom"]))
+                    .suggest(qd_pipeline_config::nearest(other, ["basic", "bearer", "custom"]))
                     .at(strategy.span));
                 }
             };

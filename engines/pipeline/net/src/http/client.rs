@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use indexmap::IndexMap;
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::{BuildError, Context, Counter, Histogram, Telemetry};
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::{BuildError, Context, Counter, Histogram, Telemetry};
 use reqwest::{NoProxy, Proxy, Request};
 
 /// The limit on a response body. The rest is read and discarded.
@@ -72,7 +72,7 @@ impl Client {
             Protocol::Http2 => &["h2"],
         };
         let mut builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(qd_logs_tls::client(options, alpn)?)
+            .tls_backend_preconfigured(qd_pipeline_tls::client(options, alpn)?)
             .user_agent(concat!("quarterdeck/", qd_version::version!()))
             .default_headers(headers)
             .redirect(reqwest::redirect::Policy::none())

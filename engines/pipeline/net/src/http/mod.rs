@@ -12,7 +12,7 @@ pub(crate) use retry::{RetryStrategy, standard};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use indexmap::IndexMap;
-use qd_logs_model::BuildError;
+use qd_pipeline_model::BuildError;
 use reqwest::Url;
 
 /// Parses an `http://` or `https://` URL. Credentials in the URL conflict with an `auth` table.

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use http::{StatusCode, header::RETRY_AFTER};
 use qd_core::retry::parse_retry_after;
-use qd_logs_config::{ConfigError, Node, carry};
+use qd_pipeline_config::{ConfigError, Node, carry};
 use serde::{Deserialize, Deserializer};
 
 use super::{Acknowledgement, HttpResponse};
@@ -33,7 +33,7 @@ impl<'de> Deserialize<'de> for RetryStrategy {
         }
         let node = Node::deserialize(deserializer)?;
         let read = || {
-            let table: Table = qd_logs_config::decode(&node)?;
+            let table: Table = qd_pipeline_config::decode(&node)?;
             Ok(match (table.r#type.as_str(), table.status_codes) {
                 ("none", _) => RetryStrategy::None,
                 ("default", _) => RetryStrategy::Default,
@@ -44,7 +44,7 @@ impl<'de> Deserialize<'de> for RetryStrategy {
                     return Err(ConfigError::new(format!(
                         "unknown value `{other}`, expected one of `none`, `default`, `all`, `custom`"
                     ))
-                    .suggest(qd_logs_config::nearest(other, ["none", "default", "all", "custom"]))
+                    .suggest(qd_pipeline_config::nearest(other, ["none", "default", "all", "custom"]))
                     .at(node.get("type").and_then(|n| n.span)));
                 }
             })

@@ -5,9 +5,9 @@ mod options;
 use std::time::Duration;
 
 use krafka::{Kafka, auth::AuthConfig};
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::BuildError;
-use qd_logs_tls::ClientPem;
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::BuildError;
+use qd_pipeline_tls::ClientPem;
 use serde::Deserialize;
 
 pub(crate) use options::Options;
@@ -67,7 +67,7 @@ impl Connector {
     }
 
     pub(crate) async fn connect(&self) -> Result<Kafka, String> {
-        qd_logs_tls::install_default_provider();
+        qd_pipeline_tls::install_default_provider();
         let builder = Kafka::builder(&self.servers)
             .client_id(&self.client_id)
             .security(self.security.clone())

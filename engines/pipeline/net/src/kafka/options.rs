@@ -4,7 +4,7 @@ use std::{str::FromStr, time::Duration};
 
 use indexmap::IndexMap;
 use qd_core::Severity;
-use qd_logs_model::{BuildError, Context};
+use qd_pipeline_model::{BuildError, Context};
 
 /// The options that have not been used yet.
 pub(crate) struct Options(IndexMap<String, String>);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use chrono::{DateTime, Utc};
 use indexmap::IndexMap;
-use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue};
+use qd_pipeline_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue};
 
 use super::{proto::MetricType, type_cache::TypeCache};
 

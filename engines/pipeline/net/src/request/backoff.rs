@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_core::retry::{Growth, Jitter, RetryPolicy};
-use qd_logs_config::common::JitterMode;
+use qd_pipeline_config::common::JitterMode;
 
 /// An endless sequence of retry delays.
 #[derive(Debug, Clone)]

@@ -5,8 +5,8 @@ use std::{
     hash::Hash,
 };
 
-use qd_logs_config::common::BatchSettings;
-use qd_logs_model::{Delivery, Finalizers};
+use qd_pipeline_config::common::BatchSettings;
+use qd_pipeline_model::{Delivery, Finalizers};
 use tokio::time::Instant;
 
 /// Beyond this many open partitions, the oldest is flushed.
@@ -232,7 +232,7 @@ mod tests {
         batcher.add(&"a", 1, 1);
         batcher.add(&"b", 2, 1);
         assert!(!batcher.is_awaited());
-        batcher.begin(Finalizers::one(qd_logs_model::Token::new(|_| {}).awaited(true)));
+        batcher.begin(Finalizers::one(qd_pipeline_model::Token::new(|_| {}).awaited(true)));
         batcher.add(&"b", 3, 1);
         batcher.flush_awaited();
         assert_eq!(popped(&mut batcher), [("b", vec![2, 3])]);

@@ -13,8 +13,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_config::common::{AdaptiveConcurrency, Concurrency};
-use qd_logs_model::{Gauge, Histogram, Telemetry};
+use qd_pipeline_config::common::{AdaptiveConcurrency, Concurrency};
+use qd_pipeline_model::{Gauge, Histogram, Telemetry};
 use tokio::sync::Notify;
 
 /// The outcome of a request, for concurrency control.

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use qd_core::Severity;
-use qd_logs_model::{DeadLetter, DeadLetters, Delivery, Finalizers, Telemetry};
+use qd_pipeline_model::{DeadLetter, DeadLetters, Delivery, Finalizers, Telemetry};
 
 use super::{
     backoff::Backoff,

@@ -4,10 +4,10 @@
 use std::{hash::Hash, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use qd_logs_config::common::{
+use qd_pipeline_config::common::{
     AdaptiveConcurrency, BatchSettings, Concurrency, JitterMode, RequestConfig, RequestDefaults,
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, ComponentError, Context, DeadLetter, DeadLetters, Finalizers, LogBatch, SinkInput,
 };
 use serde_json::Value as Json;

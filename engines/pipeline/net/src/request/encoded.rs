@@ -1,8 +1,8 @@
 //! Encodes the events of a batch individually.
 
 use bytes::Bytes;
-use qd_logs_codecs::{Encoder, EventRef, RenderError};
-use qd_logs_model::Batch;
+use qd_pipeline_codecs::{Encoder, EventRef, RenderError};
+use qd_pipeline_model::Batch;
 
 use super::Report;
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, Context, Counter, DeadLetter, InternalLog, LogThrottle, Telemetry, Value,
     telemetry::{DUPLICATE_EVENTS, Intent},
 };

@@ -11,9 +11,9 @@ use hyper::body::Incoming;
 use hyper_util::{rt::TokioExecutor, server::conn::auto};
 use qd_core::Severity;
 use qd_http::HttpServer;
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::{BoxFuture, BuildError, Context, InternalLog, Shutdown, Telemetry};
 use qd_os::handover::{self, Registration};
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::{BoxFuture, BuildError, Context, InternalLog, Shutdown, Telemetry};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -50,7 +50,7 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Body>
 impl Server {
     /// Binds an address. Fails if it is unavailable or the TLS options are invalid.
     pub(crate) async fn bind(address: SocketAddr, tls: Option<&TlsConfig>, cx: &Context) -> Result<Server, BuildError> {
-        let tls = qd_logs_tls::server(tls, &["h2", "http/1.1"])?.map(TlsAcceptor::from);
+        let tls = qd_pipeline_tls::server(tls, &["h2", "http/1.1"])?.map(TlsAcceptor::from);
         let (scope, name) = (handover::scope(), format!("tcp {address}"));
         let (listener, registration) = handover::listen(scope.as_deref(), &name, || handover::bind_tcp(address))
             .and_then(|(listener, registration)| Ok((TcpListener::from_std(listener)?, registration)))

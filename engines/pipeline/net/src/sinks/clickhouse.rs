@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use ::http::{HeaderMap, HeaderValue, Method, header};
 use bytes::Bytes;
-use qd_logs_codecs::{Compression, Encoder, EncodingConfig, FramingEncoderConfig, SinkType, Template, Transformer};
-use qd_logs_config::{
+use qd_pipeline_codecs::{Compression, Encoder, EncodingConfig, FramingEncoderConfig, SinkType, Template, Transformer};
+use qd_pipeline_config::{
     ConfigError, Node, carry,
     common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig},
 };
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
 use reqwest::{Request, Url};
 use serde::{Deserialize, Deserializer};
 
@@ -125,7 +125,7 @@ pub(super) fn transformer<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
             "unknown key `{}`, expected one of `only_fields`, `except_fields`, `timestamp_format`",
             key.name
         ))
-        .suggest(qd_logs_config::nearest(&key.name, KEYS))
+        .suggest(qd_pipeline_config::nearest(&key.name, KEYS))
         .at(key.span);
         return Err(carry(error));
     }
@@ -250,7 +250,7 @@ impl Intake<ClickhouseService> for ClickhouseIntake {
         let events = encoded::EncodedEvents::of(&mut self.encoder, &batch, report);
         for (i, bytes) in events.iter() {
             let render =
-                |event: qd_logs_codecs::EventRef<'_>| Ok((self.database.render(event)?, self.table.render(event)?));
+                |event: qd_pipeline_codecs::EventRef<'_>| Ok((self.database.render(event)?, self.table.render(event)?));
             let Some(key) = encoded::rendered(&batch, i, report, render) else {
                 continue;
             };

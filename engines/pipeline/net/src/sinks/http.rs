@@ -6,12 +6,12 @@ use ::http::{HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use qd_core::Severity;
-use qd_logs_codecs::{
+use qd_pipeline_codecs::{
     Compression, Encoder, EncodingConfig, FramingEncoderConfig, RenderError, SinkType, Template,
     encode::SerializerConfig,
 };
-use qd_logs_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, InternalLog, SinkConfig, Value};
+use qd_pipeline_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, InternalLog, SinkConfig, Value};
 use reqwest::{Request, Url};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};

@@ -13,8 +13,8 @@ mod prometheus;
 mod protobuf;
 mod vector;
 
-use qd_logs_codecs::Template;
-use qd_logs_model::{
+use qd_pipeline_codecs::Template;
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, DeadLetter, Entry, Finalizers, Sink, SinkConfig, SinkInput,
 };
 

@@ -4,9 +4,9 @@ use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use qd_logs_codecs::{Encoder, EncodingConfig, SinkType};
-use qd_logs_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
+use qd_pipeline_codecs::{Encoder, EncodingConfig, SinkType};
+use qd_pipeline_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -77,7 +77,7 @@ impl PostgresConfig {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(CONNECT_TIMEOUT);
         }
-        let tls = qd_logs_tls::client(Some(&tls), &[]).map_err(|error| invalid(error.message))?;
+        let tls = qd_pipeline_tls::client(Some(&tls), &[]).map_err(|error| invalid(error.message))?;
         let pool = Arc::new(Pool {
             config,
             tls: MakeRustlsConnect::new(tls),

@@ -3,8 +3,8 @@
 
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
-use qd_logs_codecs::Compression;
-use qd_logs_model::BoxFuture;
+use qd_pipeline_codecs::Compression;
+use qd_pipeline_model::BoxFuture;
 use reqwest::Url;
 use serde_json::Value as Json;
 

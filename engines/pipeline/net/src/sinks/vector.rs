@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
-use qd_logs_codecs::{Compression, CompressionLevel};
-use qd_logs_config::{
+use qd_pipeline_codecs::{Compression, CompressionLevel};
+use qd_pipeline_config::{
     ConfigError, Node, NodeValue, carry,
     common::{BatchConfig, RealtimeByEvents, RequestConfig, TlsConfig},
 };
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, EventKind, InputKinds, SinkConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, EventKind, InputKinds, SinkConfig};
 use reqwest::Url;
 use serde::{Deserialize, Deserializer};
 

@@ -9,12 +9,12 @@ use ::http::{HeaderMap, Method, Request, Response, StatusCode};
 use chrono::{DateTime, Utc};
 use hyper::body::Incoming;
 use qd_core::Severity;
-use qd_logs_codecs::{Decoder, DecodingConfig, Deserializer, FramingConfig};
-use qd_logs_config::{
+use qd_pipeline_codecs::{Decoder, DecodingConfig, Deserializer, FramingConfig};
+use qd_pipeline_config::{
     ConfigError, Node, carry,
     common::{Acknowledgements, TlsConfig},
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Delivery, EventKind, Origin, OutputPort, Resource, Shutdown,
     Source, SourceConfig, SourceOut, Telemetry, Value,
 };
@@ -84,7 +84,7 @@ impl<'de> Deserialize<'de> for ServerAuth {
         let node = Node::deserialize(deserializer)?;
         let strategy = node.get("strategy");
         match strategy.and_then(Node::as_str) {
-            None | Some("basic") => qd_logs_config::decode(&node)
+            None | Some("basic") => qd_pipeline_config::decode(&node)
                 .map(|b: Basic| {
                     ServerAuth(Auth::Basic {
                         user: b.username,
@@ -326,7 +326,7 @@ impl RequestHandler {
         }
         if decoded.skipped > 0 {
             telemetry.error("frame_too_long", "processing");
-            telemetry.discarded(decoded.skipped, qd_logs_model::telemetry::Intent::Unintended);
+            telemetry.discarded(decoded.skipped, qd_pipeline_model::telemetry::Intent::Unintended);
             let text = format!("skipped {} frames of a request that were too long", decoded.skipped);
             self.cx.log.emit(Severity::Warn, text, Vec::new());
         }
@@ -362,7 +362,7 @@ impl RequestHandler {
 
     fn enrich(
         &self,
-        event: &mut qd_logs_model::LogEvent,
+        event: &mut qd_pipeline_model::LogEvent,
         path: &str,
         headers: &HeaderMap,
         query: &[(String, String)],

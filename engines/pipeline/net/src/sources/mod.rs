@@ -12,8 +12,8 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use ::http::{HeaderMap, HeaderValue};
 use chrono::{DateTime, Utc};
-use qd_logs_codecs::keys::{OptionalPath, legacy_namespace};
-use qd_logs_model::{
+use qd_pipeline_codecs::keys::{OptionalPath, legacy_namespace};
+use qd_pipeline_model::{
     Batch, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, PipelineClosed, SourceConfig, SourceOut,
     Token, Value,
 };

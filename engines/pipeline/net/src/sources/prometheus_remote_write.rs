@@ -11,8 +11,8 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use prost::Message;
 use qd_core::Severity;
-use qd_logs_config::common::{Acknowledgements, TlsConfig};
-use qd_logs_model::{
+use qd_pipeline_config::common::{Acknowledgements, TlsConfig};
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Delivery, EventKind, OutputPort, Resource, Shutdown, Source,
     SourceConfig, SourceOut, telemetry::Intent,
 };

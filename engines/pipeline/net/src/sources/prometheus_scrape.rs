@@ -6,8 +6,8 @@ use ::http::{HeaderValue, Method, header};
 use chrono::Utc;
 use indexmap::IndexMap;
 use qd_core::Severity;
-use qd_logs_config::common::{OneOrMany, TlsConfig};
-use qd_logs_model::{
+use qd_pipeline_config::common::{OneOrMany, TlsConfig};
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, EventKind, Finalizers, Metric, OutputPort, Shutdown, Source,
     SourceConfig, SourceOut, TagValue,
 };

@@ -5,8 +5,8 @@ use std::{net::SocketAddr, sync::Arc};
 use ::http::{Request, Response};
 use chrono::Utc;
 use hyper::body::Incoming;
-use qd_logs_config::common::{Acknowledgements, TlsConfig};
-use qd_logs_model::{
+use qd_pipeline_config::common::{Acknowledgements, TlsConfig};
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, EventKind, Finalizers, LogBatch, LogEvent, LogSchema,
     MAX_BATCH_EVENTS, Metric, MetricBatch, OutputPort, Resource, Rows, Shutdown, Source, SourceConfig, SourceOut,
 };

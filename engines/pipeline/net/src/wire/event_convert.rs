@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Bucket, LogEvent, Metadata, Metric, MetricKind, MetricValue, Quantile, Sample, Statistic, TagValue, Tags, Value,
 };
 

@@ -11,11 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_logs_config::{
+use qd_pipeline_config::{
     FileId, Format, Node, NodeValue,
     common::{AdaptiveConcurrency, Concurrency, JitterMode},
 };
-use qd_logs_net::request::{
+use qd_pipeline_net::request::{
     backoff::Backoff,
     concurrency::{Controller, Outcome},
 };
@@ -322,7 +322,7 @@ fn check(scenario: &Node) -> Vec<String> {
     };
     let settings = params
         .get("adaptive_concurrency")
-        .map_or_else(AdaptiveConcurrency::default, |n| qd_logs_config::decode(n).unwrap());
+        .map_or_else(AdaptiveConcurrency::default, |n| qd_pipeline_config::decode(n).unwrap());
     let mut s = Simulation {
         delay: number(params.get("delay")).unwrap(),
         jitter: number(params.get("jitter")).unwrap_or(0.0),
@@ -401,7 +401,7 @@ fn vectors_scenarios_end_in_their_bands() {
     let mut failed = Vec::new();
     for file in &files {
         let text = std::fs::read_to_string(file).unwrap();
-        let scenario = qd_logs_config::parse(&text, Format::Yaml, FileId(0)).unwrap();
+        let scenario = qd_pipeline_config::parse(&text, Format::Yaml, FileId(0)).unwrap();
         let outside = check(&scenario);
         let name = file.file_stem().unwrap().to_string_lossy().into_owned();
         eprintln!(

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{Batch, Context, DeadLetters, Delivery, Finalizers, LogBatch, LogEvent, SinkInput};
+use qd_pipeline_model::{Batch, Context, DeadLetters, Delivery, Finalizers, LogBatch, LogEvent, SinkInput};
 use serde_json::{Value, json};
 
 use crate::common::*;
@@ -299,7 +299,7 @@ const TOO_OLD: &str = "entry for stream '{}' has timestamp too old: 1970-01-01T0
 /// Returns events whose number is their time in seconds. [`TOO_OLD`] rejects those below 900.
 fn dated(numbers: std::ops::Range<i64>) -> Batch {
     let event = |n| {
-        let mut value = qd_logs_model::Value::from(json!({"message": format!("event {n}."), "app": "a"}));
+        let mut value = qd_pipeline_model::Value::from(json!({"message": format!("event {n}."), "app": "a"}));
         let time = chrono::DateTime::from_timestamp(n, 0).unwrap();
         value.as_object_mut().unwrap().insert("timestamp".into(), time.into());
         LogEvent::new(value)

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, StreamBody, combinators::UnsyncBoxBody};
 use hyper::{body::Frame, service::service_fn};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use qd_logs_model::{Delivery, Value};
+use qd_pipeline_model::{Delivery, Value};
 use serde_json::json;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;

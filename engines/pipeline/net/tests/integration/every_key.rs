@@ -8,8 +8,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_config::{ConfigPath, LoadOptions};
-use qd_logs_model::{Batch, LogBatch, LogEvent, Metric, MetricBatch, MetricKind, MetricValue, Sample, Statistic};
+use qd_pipeline_config::{ConfigPath, LoadOptions};
+use qd_pipeline_model::{Batch, LogBatch, LogEvent, Metric, MetricBatch, MetricKind, MetricValue, Sample, Statistic};
 use serde_json::{Value, json};
 
 use crate::common::*;
@@ -118,7 +118,7 @@ fn input() -> [Batch; 2] {
     let metric = |(name, statistic): (&str, _)| Metric {
         name: name.to_owned(),
         namespace: None,
-        tags: [("app".to_owned(), qd_logs_model::TagValue::One("shop".to_owned()))].into(),
+        tags: [("app".to_owned(), qd_pipeline_model::TagValue::One("shop".to_owned()))].into(),
         timestamp: Some(time(1_800_000_000)),
         interval_ms: None,
         kind: MetricKind::Absolute,
@@ -150,7 +150,7 @@ fn configuration(url: &str, kind: &str, list: &str, index: usize, has_key: bool)
 }
 
 async fn build_error(kind: &str, config: &Value) -> Option<String> {
-    let catalog = qd_logs_net::catalog();
+    let catalog = qd_pipeline_net::catalog();
     let entry = catalog.sinks.iter().find(|entry| entry.name == kind).unwrap();
     match (entry.parse)(&node(config.clone())) {
         Ok(parsed) => parsed.build(context()).await.err().map(|error| error.message),
@@ -213,7 +213,7 @@ fn warnings(kind: &str, mut sink: Value) -> usize {
         &json!({"sources": {"in": {"type": "stdin"}}, "sinks": {"out": sink}}),
     )
     .unwrap();
-    qd_logs_config::load(
+    qd_pipeline_config::load(
         &[ConfigPath::File(file.path().to_owned(), None)],
         &LoadOptions::default(),
     )

@@ -6,7 +6,7 @@ use krafka::{
     error::ErrorCode,
     testing::{ApiKey, Control, FakeBroker},
 };
-use qd_logs_model::{Batch, DeadLetters, Delivery, Finalizers, LogBatch, LogEvent};
+use qd_pipeline_model::{Batch, DeadLetters, Delivery, Finalizers, LogBatch, LogEvent};
 use serde_json::{Value, json};
 
 use crate::common::*;
@@ -143,7 +143,7 @@ async fn a_pattern_selects_topics_and_a_missing_topic_is_reported() {
     assert!(log.recv().await.unwrap().message.contains("`typo` not found"));
 }
 
-fn errors(cx: &qd_logs_model::Context) -> usize {
+fn errors(cx: &qd_pipeline_model::Context) -> usize {
     cx.telemetry
         .read()
         .iter()

@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs-net`.
+//! The integration tests of `qd-pipeline-net`.
 
 #![allow(
     clippy::expect_used,

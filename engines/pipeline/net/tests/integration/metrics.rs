@@ -5,7 +5,7 @@ use std::sync::Arc;
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsPartialSuccess, ExportLogsServiceResponse};
 use parking_lot::Mutex;
 use prost::Message;
-use qd_logs_model::*;
+use qd_pipeline_model::*;
 use serde_json::json;
 
 use crate::common::*;

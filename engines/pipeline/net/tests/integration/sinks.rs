@@ -8,7 +8,7 @@ use std::sync::{
 use crate::common::*;
 use parking_lot::Mutex;
 use prost::Message;
-use qd_logs_model::Delivery;
+use qd_pipeline_model::Delivery;
 use serde_json::{Value, json};
 
 fn numbers(body: &[u8]) -> Vec<i64> {
@@ -154,9 +154,9 @@ async fn a_sink_that_is_dropped_reports_what_it_had() {
     .build(context())
     .await
     .unwrap();
-    struct One(Option<qd_logs_model::Batch>);
-    impl qd_logs_model::Inlet for One {
-        fn recv(&mut self) -> futures::future::BoxFuture<'_, Option<qd_logs_model::Batch>> {
+    struct One(Option<qd_pipeline_model::Batch>);
+    impl qd_pipeline_model::Inlet for One {
+        fn recv(&mut self) -> futures::future::BoxFuture<'_, Option<qd_pipeline_model::Batch>> {
             let batch = self.0.take();
             Box::pin(async move { batch })
         }
@@ -165,8 +165,8 @@ async fn a_sink_that_is_dropped_reports_what_it_had() {
     let mut batch = numbered(0, 5);
     let reported = status.clone();
     *batch.finalizers_mut() =
-        qd_logs_model::Finalizers::one(qd_logs_model::Token::new(move |d| *reported.lock() = Some(d)));
-    let input = qd_logs_model::SinkInput::new(Box::new(One(Some(batch))));
+        qd_pipeline_model::Finalizers::one(qd_pipeline_model::Token::new(move |d| *reported.lock() = Some(d)));
+    let input = qd_pipeline_model::SinkInput::new(Box::new(One(Some(batch))));
     let running = tokio::spawn(built.sink.run(input));
     until(|| hung.load(Ordering::SeqCst)).await;
     running.abort();
@@ -367,8 +367,8 @@ async fn elasticsearch_routes_data_streams_by_the_event() {
     })
     .await;
     let config = json!({"endpoints": [format!("http://{at}")], "mode": "data_stream", "api_version": "v8"});
-    let event = |v: Value| qd_logs_model::LogEvent::new(qd_logs_model::Value::from(v));
-    let batch = qd_logs_model::Batch::Logs(qd_logs_model::LogBatch::events(vec![
+    let event = |v: Value| qd_pipeline_model::LogEvent::new(qd_pipeline_model::Value::from(v));
+    let batch = qd_pipeline_model::Batch::Logs(qd_pipeline_model::LogBatch::events(vec![
         event(json!({"a": 1, "timestamp": "x"})),
         event(json!({"a": 2, "data_stream": {"dataset": "mine"}})),
         event(json!({"a": 3, "data_stream": {"dataset": "../x"}})),
@@ -418,7 +418,7 @@ async fn clickhouse_gets_rows() {
 #[tokio::test]
 async fn wrong_configurations_are_refused_by_name() {
     let refused = |kind: &str, config: Value| {
-        let catalog = qd_logs_net::catalog();
+        let catalog = qd_pipeline_net::catalog();
         let entry = catalog.sinks.iter().find(|e| e.name == kind).unwrap();
         let config = match (entry.parse)(&node(config)) {
             Ok(c) => c,
@@ -482,7 +482,7 @@ async fn wrong_configurations_are_refused_by_name() {
 
 #[tokio::test]
 async fn prometheus_sees_what_came() {
-    use qd_logs_model::{Batch, Finalizers, Metric, MetricBatch, MetricKind, MetricValue, SinkInput};
+    use qd_pipeline_model::{Batch, Finalizers, Metric, MetricBatch, MetricKind, MetricValue, SinkInput};
     let cx = context();
     let mut log = cx.log.subscribe();
     let config = json!({"address": "127.0.0.1:0", "default_namespace": "ns",
@@ -510,7 +510,7 @@ async fn prometheus_sees_what_came() {
         kind: MetricKind::Incremental,
         value: MetricValue::Counter { value: 2.0 },
     };
-    let token = qd_logs_model::Token::new(move |d| *reported.lock() = Some(d));
+    let token = qd_pipeline_model::Token::new(move |d| *reported.lock() = Some(d));
     let batch = Batch::Metrics(MetricBatch {
         metrics: vec![metric.clone(), metric],
         finalizers: Finalizers::one(token),
@@ -586,8 +586,8 @@ async fn datadog_gets_at_most_a_thousand_events_a_request_and_tags_as_text() {
         Box::pin(async { (202, vec![], String::new()) })
     })
     .await;
-    let event = qd_logs_model::LogEvent::new(json!({"message": "m", "ddtags": ["env:prod", "team:a"]}).into());
-    let batch = qd_logs_model::Batch::Logs(qd_logs_model::LogBatch::events(vec![event; 1001]));
+    let event = qd_pipeline_model::LogEvent::new(json!({"message": "m", "ddtags": ["env:prod", "team:a"]}).into());
+    let batch = qd_pipeline_model::Batch::Logs(qd_pipeline_model::LogBatch::events(vec![event; 1001]));
     let config = json!({"endpoint": format!("http://{at}"), "default_api_key": "k", "batch": {"max_events": 5000}});
     assert!(run_sink("datadog_logs", config, vec![batch]).await.all_delivered());
     let requests = seen.lock();

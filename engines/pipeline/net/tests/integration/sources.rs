@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::*;
 use prost::Message;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, Bucket, Delivery, EventKind, Finalizers, LogBatch, LogEvent, Metric, MetricBatch, MetricKind, MetricValue,
     Quantile, Rows, Sample, Statistic, TagValue, Value,
 };

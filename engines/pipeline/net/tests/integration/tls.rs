@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 
 use crate::common::*;
 use certs::{Authority, Leaf};
-use qd_logs_model::telemetry::Reading;
+use qd_pipeline_model::telemetry::Reading;
 use serde_json::{Value as Json, json};
 
 fn serving(leaf: &Leaf) -> Json {

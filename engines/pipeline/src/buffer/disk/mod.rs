@@ -28,7 +28,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::{Severity, retry::RetryPolicy};
-use qd_logs_model::{Batch, Delivery, Finalizers, InternalLog, Token, telemetry::Intent};
+use qd_pipeline_model::{Batch, Delivery, Finalizers, InternalLog, Token, telemetry::Intent};
 use tokio::{
     sync::Notify,
     task::{JoinHandle, spawn_blocking},
@@ -223,7 +223,7 @@ impl Shared {
         drop(acks);
         if finished > 0 {
             if let Some(place) = done {
-                let _is_tried_again_with_the_next_sync = qd_logs_model::blocking(|| self.place.save(place));
+                let _is_tried_again_with_the_next_sync = qd_pipeline_model::blocking(|| self.place.save(place));
             }
             let left = self.less(finished);
             self.stats.filled(left, self.bytes.load(Ordering::Relaxed));

@@ -491,7 +491,7 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        qd_logs_model::blocking(|| {
+        qd_pipeline_model::blocking(|| {
             if let Some(file) = self.take_dirty() {
                 let _best_effort = file.sync_data();
             }

@@ -1,7 +1,7 @@
 use std::{fs, sync::mpsc};
 
 use proptest::prelude::*;
-use qd_logs_model::{LogBatch, LogEvent, Telemetry, Value};
+use qd_pipeline_model::{LogBatch, LogEvent, Telemetry, Value};
 
 use super::*;
 
@@ -64,7 +64,7 @@ impl Disk {
         all.iter()
             .filter(|(n, ..)| *n == name)
             .map(|(_, _, r)| match r {
-                qd_logs_model::telemetry::Reading::Counter(n) => *n,
+                qd_pipeline_model::telemetry::Reading::Counter(n) => *n,
                 _ => 0,
             })
             .sum()

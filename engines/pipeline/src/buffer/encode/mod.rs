@@ -10,7 +10,7 @@ mod tests;
 mod write;
 
 use bytes::Bytes;
-use qd_logs_model::Batch;
+use qd_pipeline_model::Batch;
 
 /// The version that is written, and the only one that is read.
 const VERSION: u8 = 2;

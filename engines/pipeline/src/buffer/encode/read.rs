@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, Bucket, DocsBuilder, EventKind, FieldKind, Line, Lines, LogBatch, LogEvent, Metric, MetricBatch, MetricKind,
     MetricValue, Origin, Quantile, Rows, Sample, Statistic, TagValue, Value,
 };

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use proptest::prelude::*;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Bucket, DocsBuilder, EventKind, FieldKind, Line, Lines, LogBatch, LogEvent, Metric, MetricBatch, MetricKind,
     MetricValue, Origin, Quantile, Rows, Sample, Statistic, TagValue, Value,
 };

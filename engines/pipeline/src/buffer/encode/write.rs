@@ -1,7 +1,7 @@
 //! Batch encoding.
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, Docs, EventKind, FieldKind, Lines, LogEvent, Metric, MetricKind, MetricValue, Rows, Statistic, TagValue,
     Value,
 };

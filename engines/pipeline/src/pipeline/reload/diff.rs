@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use qd_logs_model::Resource;
+use qd_pipeline_model::Resource;
 
 use super::{super::Core, Changes};
 use crate::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_logs_model::telemetry::Intent;
+use qd_pipeline_model::telemetry::Intent;
 
 use super::{
     super::{Core, RunningSink},
@@ -64,7 +64,7 @@ pub(super) struct SinkHandle {
     control: Arc<SinkControl>,
     ended: tokio::sync::watch::Receiver<bool>,
     abort: tokio::task::AbortHandle,
-    telemetry: qd_logs_model::Telemetry,
+    telemetry: qd_pipeline_model::Telemetry,
 }
 
 impl SinkHandle {
@@ -97,7 +97,7 @@ impl SinkHandle {
         {
             return;
         }
-        qd_logs_model::component::abort(&self.control.aborted);
+        qd_pipeline_model::component::abort(&self.control.aborted);
         let lost = self.control.unfinished.load(Ordering::Acquire);
         core.emit(
             Severity::Warn,

@@ -18,7 +18,7 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_logs_config::ConfigError;
+use qd_pipeline_config::ConfigError;
 
 use self::{
     diff::{blockers, changes, diff},

@@ -11,9 +11,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs::{ComponentPlan, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan};
-use qd_logs_config::{Node, common::BufferConfig};
-use qd_logs_model::{
+use qd_pipeline::{ComponentPlan, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan};
+use qd_pipeline_config::{Node, common::BufferConfig};
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, Delivery, EventKind, Finalizers, Globals,
     InputKinds, LogBatch, LogEvent, LogSchema, OutputPort, ProxySettings, Resource, Shutdown, Sink, SinkConfig,
     SinkInput, Source, SourceConfig, SourceOut, Token, Transform, TransformConfig, TransformOut, Value,
@@ -324,7 +324,7 @@ fn common(id: &str, version: i64) -> ComponentPlan {
     ComponentPlan {
         id: id.into(),
         kind: "test".into(),
-        node: Node::new(qd_logs_config::NodeValue::Int(version)),
+        node: Node::new(qd_pipeline_config::NodeValue::Int(version)),
     }
 }
 
@@ -388,7 +388,7 @@ impl Build for Plan {
 
     fn buffer(mut self, id: &str, buffer: &str) -> Self {
         let node = Node::from(serde_json::from_str::<serde_json::Value>(buffer).expect("json"));
-        let buffer = qd_logs_config::decode(&node).expect("a buffer");
+        let buffer = qd_pipeline_config::decode(&node).expect("a buffer");
         self.sinks.get_mut(id).expect("a sink").buffer = buffer;
         self
     }

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, Utc};
 use parking_lot::Mutex;
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 use vrl::compiler::{TimeZone, conversion::Conversion};
 use vrl::value::ObjectMap;
 

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use qd_logs_model::{DocsBuilder, FieldKind};
+use qd_pipeline_model::{DocsBuilder, FieldKind};
 
 use super::row;
 
@@ -53,8 +53,8 @@ impl Constant {
     }
 
     /// Evaluates VRL's `==` against a value.
-    pub(super) fn equals_value(&self, value: &qd_logs_model::Value) -> Option<bool> {
-        use qd_logs_model::Value;
+    pub(super) fn equals_value(&self, value: &qd_pipeline_model::Value) -> Option<bool> {
+        use qd_pipeline_model::Value;
         Some(match (self, value) {
             (Constant::Text(s), v @ (Value::Bytes(_) | Value::String(_))) => match v {
                 Value::Bytes(b) => &**b == s.as_bytes(),

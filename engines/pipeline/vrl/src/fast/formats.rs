@@ -3,7 +3,7 @@
 //! Each accepts only plain, unambiguous lines and leaves all others to VRL.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use qd_logs_model::{DocsBuilder, FieldKind};
+use qd_pipeline_model::{DocsBuilder, FieldKind};
 
 use super::expr::EvalError;
 

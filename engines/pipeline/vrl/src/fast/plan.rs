@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chrono::SecondsFormat;
-use qd_logs_model::{Docs, DocsBuilder, FieldKind, Lines, NeedsValues, Row, Rows, Value as Any};
+use qd_pipeline_model::{Docs, DocsBuilder, FieldKind, Lines, NeedsValues, Row, Rows, Value as Any};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use qd_logs_model::{Docs, DocsBuilder, FieldKind, Lines, LogBatch, Rows, Value};
+use qd_pipeline_model::{Docs, DocsBuilder, FieldKind, Lines, LogBatch, Rows, Value};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 pub(super) enum Lookup<'a> {

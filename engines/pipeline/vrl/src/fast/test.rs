@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use memchr::memmem;
-use qd_logs_model::{LogBatch, Value};
+use qd_pipeline_model::{LogBatch, Value};
 
 use super::{
     expr::Constant,

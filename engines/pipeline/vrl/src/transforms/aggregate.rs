@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BuildError, Context, EventKind, Finalizers, InputKinds, Metric, MetricKind, MetricValue, OutputPort,
     Telemetry, Transform, TransformConfig, TransformOut,
 };
@@ -75,7 +75,7 @@ impl TransformConfig for AggregateConfig {
 struct Series {
     name: String,
     namespace: Option<String>,
-    tags: qd_logs_model::Tags,
+    tags: qd_pipeline_model::Tags,
 }
 
 impl Hash for Series {
@@ -85,7 +85,7 @@ impl Hash for Series {
         // Only single tag values are hashed. Equality still compares all of them.
         for (k, v) in &self.tags {
             k.hash(state);
-            if let qd_logs_model::TagValue::One(v) = v {
+            if let qd_pipeline_model::TagValue::One(v) = v {
                 v.hash(state);
             }
         }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BuildError, Context, EventKind, InputKinds, LogBatch, OutputPort, Telemetry, Transform, TransformConfig,
     TransformOut, Value, telemetry::Intent,
 };
@@ -238,7 +238,7 @@ impl Dedupe {
                     });
                 };
                 match &batch.rows {
-                    qd_logs_model::Rows::Events(e) => {
+                    qd_pipeline_model::Rows::Events(e) => {
                         if let Some(e) = e.get(i) {
                             side(PathPrefix::Event, &e.value);
                             if let Some(m) = e.metadata.value() {

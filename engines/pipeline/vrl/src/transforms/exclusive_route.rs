@@ -1,7 +1,7 @@
 //! `exclusive_route`: sends each event to the first route whose condition it meets, or to `_unmatched`.
 
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Context, InputKinds, OutputPort, Telemetry, Transform, TransformConfig, TransformOut,
 };
 

@@ -1,7 +1,7 @@
 //! `filter`: keeps events that match a condition.
 
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Context, InputKinds, OutputPort, Telemetry, Transform, TransformConfig, TransformOut,
     telemetry::Intent,
 };

@@ -2,9 +2,9 @@
 
 use chrono::Utc;
 use indexmap::IndexMap;
-use qd_logs_codecs::{EventRef, Template};
-use qd_logs_config::{Node, NodeValue};
-use qd_logs_model::{
+use qd_pipeline_codecs::{EventRef, Template};
+use qd_pipeline_config::{Node, NodeValue};
+use qd_pipeline_model::{
     Batch, Bucket, BuildError, Context, EventKind, InputKinds, LogBatch, LogSchema, Metric, MetricKind, MetricValue,
     OutputPort, Quantile, Sample, Statistic, TagValue, Tags, Telemetry, Transform, TransformConfig, TransformOut,
     Value, telemetry::Intent,

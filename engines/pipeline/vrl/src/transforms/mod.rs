@@ -13,8 +13,8 @@ pub mod throttle;
 
 use std::time::{Duration, Instant};
 
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Catalog, Context, Entry, EventKind, Finalizers, InternalLog, LogBatch, LogEvent, LogThrottle,
     MetricBatch, Rows, Value,
 };
@@ -104,7 +104,7 @@ pub(crate) fn events(events: Vec<LogEvent>, kind: EventKind, finalizers: Finaliz
     })
 }
 
-pub(crate) fn metrics(metrics: Vec<qd_logs_model::Metric>, finalizers: Finalizers) -> Batch {
+pub(crate) fn metrics(metrics: Vec<qd_pipeline_model::Metric>, finalizers: Finalizers) -> Batch {
     Batch::Metrics(MetricBatch { metrics, finalizers })
 }
 

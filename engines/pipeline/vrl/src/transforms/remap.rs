@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BuildError, Context, EventKind, Finalizers, InputKinds, LogBatch, LogEvent, LogSchema, Metric, MetricBatch,
     OutputPort, Rows, TagValue, Telemetry, Transform, TransformConfig, TransformOut, Value, telemetry::Intent,
 };
@@ -46,7 +46,7 @@ enum RuntimeName {
 impl RemapConfig {
     fn program(&self) -> Result<(String, &'static str), BuildError> {
         let read = |path: &PathBuf, key| {
-            qd_os::input::read_text(path, qd_logs_config::MAX_FILE_BYTES)
+            qd_os::input::read_text(path, qd_pipeline_config::MAX_FILE_BYTES)
                 .map_err(|e| BuildError::at(key, format!("cannot read VRL program {}: {e}", path.display())))
         };
         match (&self.source, &self.file, &self.files) {
@@ -97,7 +97,7 @@ impl TransformConfig for RemapConfig {
             );
         }
         Ok(Box::new(Remap {
-            plan: qd_logs_limits::with_compiler_stack(|| Plan::recognise(&source)),
+            plan: qd_pipeline_limits::with_compiler_stack(|| Plan::recognise(&source)),
             vrl: Vrl {
                 program,
                 drop_on_error: self.drop_on_error,

@@ -1,8 +1,8 @@
 //! `route`: sends each event to every route whose condition it meets.
 
 use indexmap::IndexMap;
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Context, InputKinds, OutputPort, Telemetry, Transform, TransformConfig, TransformOut,
     telemetry::Intent,
 };

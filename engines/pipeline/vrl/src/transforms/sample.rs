@@ -2,10 +2,10 @@
 
 use std::{collections::HashMap, num::NonZeroU64};
 
-use qd_logs_codecs::{EventRef, Template};
-use qd_logs_config::Node;
-use qd_logs_limits::parse_value_path;
-use qd_logs_model::{
+use qd_pipeline_codecs::{EventRef, Template};
+use qd_pipeline_config::Node;
+use qd_pipeline_limits::parse_value_path;
+use qd_pipeline_model::{
     Batch, BuildError, Context, InputKinds, LogBatch, OutputPort, Telemetry, Transform, TransformConfig, TransformOut,
     Value, telemetry::Intent,
 };

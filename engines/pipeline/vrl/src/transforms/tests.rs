@@ -3,8 +3,8 @@ mod bounds;
 use std::sync::{Arc, atomic::AtomicBool};
 
 use bytes::Bytes;
-use qd_logs_config::ConfigError;
-use qd_logs_model::{
+use qd_pipeline_config::ConfigError;
+use qd_pipeline_model::{
     Delivery, Globals, Line, Lines, LogSchema, Metric, MetricKind, MetricValue, Origin, ProxySettings, TagValue,
     Telemetry, Token, Transform, TransformConfig, TransformOut, telemetry::Reading,
 };

@@ -8,9 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_logs_codecs::{EventRef, Template};
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_codecs::{EventRef, Template};
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Context, EventKind, InputKinds, LogBatch, OutputPort, Telemetry, Transform, TransformConfig,
     TransformOut, telemetry::Intent,
 };

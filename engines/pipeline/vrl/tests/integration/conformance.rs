@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use qd_logs_model::{LogEvent, Value};
-use qd_logs_vrl::{Program, program::Options};
+use qd_pipeline_model::{LogEvent, Value};
+use qd_pipeline_vrl::{Program, program::Options};
 use vrl::path::{OwnedTargetPath, parse_value_path};
 
 /// Parses a test file, whose leading comments give the object, the result and the read-only paths.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use qd_logs_model::{Docs, Line, Lines, LogBatch, LogEvent, Origin, Rows, Value};
-use qd_logs_vrl::{
+use qd_pipeline_model::{Docs, Line, Lines, LogBatch, LogEvent, Origin, Rows, Value};
+use qd_pipeline_vrl::{
     Program,
     fast::{Part, Plan, Test},
     program::Options,
@@ -128,7 +128,7 @@ fn compare(source: &str, program: &Program, plan: &Plan, rows: &Rows, events: &[
 
 fn docs_of(values: &[Value]) -> Option<Docs> {
     let text: Vec<u8> = values.iter().flat_map(|v| (written(v) + "\n").into_bytes()).collect();
-    let mut b = qd_logs_model::DocsBuilder::new(Bytes::from(text));
+    let mut b = qd_pipeline_model::DocsBuilder::new(Bytes::from(text));
     let mut at = 0;
     for v in values {
         let end = at + u32::try_from(written(v).len()).unwrap();
@@ -350,7 +350,7 @@ proptest! {
             format!("float!(.{field}) < 0.75"),
             format!(".{field} == true"),
         ][which].clone();
-        let condition = qd_logs_vrl::Condition::vrl(&source).unwrap();
+        let condition = qd_pipeline_vrl::Condition::vrl(&source).unwrap();
         let test = Test::recognise(&source).unwrap_or_else(|| panic!("{source}"));
         let lines = batch(std::slice::from_ref(&text), true);
         let b = match form {
@@ -365,7 +365,7 @@ proptest! {
             }
         };
         if let Some(answer) = test.check(&b, 0) {
-            let truth = condition.try_check(&LogEvent::new(b.value(0)), qd_logs_model::EventKind::Log);
+            let truth = condition.try_check(&LogEvent::new(b.value(0)), qd_pipeline_model::EventKind::Log);
             prop_assert_eq!(Ok(answer), truth, "{} on {}", source, b.value(0));
         }
     }

@@ -1,4 +1,4 @@
-//! The integration tests of `qd-logs-vrl`.
+//! The integration tests of `qd-pipeline-vrl`.
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "test code")]
 

@@ -1,7 +1,7 @@
 //! Programs that only an older VRL accepts.
 
-use qd_logs_model::{LogEvent, Value};
-use qd_logs_vrl::{Program, program::Options};
+use qd_pipeline_model::{LogEvent, Value};
+use qd_pipeline_vrl::{Program, program::Options};
 
 const TIME: &str = "2026-11-01T00:00:00.123456789Z";
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Detail, Entity, Purpose, Requests, RunState};
-use qd_host::HostFacts;
 use qd_host_model::Sample;
 use qd_kit::format::plural;
 use qd_services::{ContainerNames, Service, Services, display_name, select};
+use qd_watch::HostFacts;
 use serde::{Deserialize, Serialize};
 
 use super::traffic::{Evidence, Tally, Traffic, second};

@@ -13,9 +13,9 @@ use std::{
 use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{Record, Severity, Timestamp};
-use qd_host::{HostFacts, feed};
 use qd_host_model::HostState;
 use qd_pane::service::{ChangeWatcher, SessionService};
+use qd_watch::{HostFacts, feed};
 
 use super::judge::{Outcome, Progress, Watch};
 use crate::cli::sampling::Sampling;

@@ -1,10 +1,10 @@
 //! Lists the machine's incidents for the session.
 
 use qd_diagnosis::{Detail, Diagnosis, Entity, EntityKind, Fact, Step};
-use qd_host::{HostFacts, is_problem};
 use qd_host_model::HostState;
 use qd_kit::service::ServiceRef;
 use qd_pane::incident::{HarmedService, Incident};
+use qd_watch::{HostFacts, is_problem};
 use qd_why::Target;
 
 /// Returns the key of an incident that harms a service.

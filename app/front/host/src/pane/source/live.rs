@@ -5,16 +5,16 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{EngineHandle, Instant, Mono, Policy, SourceId, Timestamp};
-use qd_host::{
-    HostConfig, HostEngine, HostFacts, Update, finding_record,
-    history::{History, Storage, load_with_facts},
-};
 use qd_pane::{
     OpenContext, Refused,
     incident::Incident,
     view::{EngineGuard, refused},
 };
 use qd_redact::Redactor;
+use qd_watch::{
+    HostConfig, HostEngine, HostFacts, Update, finding_record,
+    history::{History, Storage, load_with_facts},
+};
 
 use super::{HostData, incidents};
 use crate::files::FileWatch;

@@ -7,12 +7,12 @@ mod loader;
 use std::sync::Arc;
 
 use qd_core::{Handle, Timestamp, Wake};
-use qd_host::{
+use qd_host_model::{Change, HostSnapshot};
+use qd_pane::{OpenContext, PendingLoads, Recording, Refused, incident::Incident};
+use qd_watch::{
     HostFacts,
     history::{Storage, load_with_facts},
 };
-use qd_host_model::{Change, HostSnapshot};
-use qd_pane::{OpenContext, PendingLoads, Recording, Refused, incident::Incident};
 
 pub(crate) use incidents::service_key;
 use live::LiveSource;

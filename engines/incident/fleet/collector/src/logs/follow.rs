@@ -299,7 +299,7 @@ impl Follower {
                 HashMap::new()
             } else {
                 // The lines may be from a service that has just started.
-                qd_host::read_all_service_secrets();
+                qd_watch::read_all_service_secrets();
                 names(&self.view)
             };
             let name = |rows: &EntryRows| names.get(&rows.first().pos.source).map_or("", String::as_str);

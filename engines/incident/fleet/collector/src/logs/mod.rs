@@ -100,7 +100,7 @@ pub(crate) fn run(query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
     }
     // A pane follows or lists patterns, and its screen is recorded.
     if query.redaction.is_some() || query.follows || query.output == LogOutput::Patterns {
-        qd_host::read_all_service_secrets();
+        qd_watch::read_all_service_secrets();
     }
     let past = configured(View::for_queries(options(query)?)?, query)?;
     // The tail starts first, so that no line falls between the two. The past then leaves out what the tail returns.

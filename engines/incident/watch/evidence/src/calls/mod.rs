@@ -12,7 +12,7 @@ use std::{
 
 use aya::maps::MapData;
 use qd_core::Timestamp;
-use qd_diagnosis_store::PolledStores;
+use qd_facts::PolledStores;
 use qd_host_model::{
     Sample,
     evidence::{ERROR_WINDOW, ErrorClass, ErrorMessage, Log, LogLine, LogOrigin},
@@ -276,7 +276,7 @@ impl Collector for CallCollector {
 #[cfg(test)]
 mod tests {
     use qd_diagnosis::{Condition, Endpoint, Entity, EntityKind};
-    use qd_diagnosis_store::ConditionReporter;
+    use qd_facts::ConditionReporter;
 
     use super::*;
 

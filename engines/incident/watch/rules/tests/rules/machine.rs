@@ -7,7 +7,7 @@ use qd_host_model::{
     Cgroup, Cpu, Filesystem, FilesystemUsage, Finding, FindingEvent, Machine, Memory, Process, ProcessId, ProcessInfo,
     ProcessIo, Sample, Socket, SocketState, details::SampleDetails, evidence::Evidence,
 };
-use qd_host_rules::Detector;
+use qd_watch_rules::Detector;
 
 pub(crate) const MIB: u64 = 1 << 20;
 /// The uptime of the first sample, in seconds.
@@ -197,7 +197,7 @@ impl Simulation {
             .flat_map(|it| &mut it.culprit)
             .for_each(|it| it.process = None);
         assert_eq!(
-            qd_host_rules::findings_from(&serde_json::from_str(&stored).unwrap()),
+            qd_watch_rules::findings_from(&serde_json::from_str(&stored).unwrap()),
             live
         );
         self.sample.exits.clear();

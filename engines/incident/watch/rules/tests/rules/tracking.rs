@@ -4,7 +4,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use proptest::prelude::*;
 use qd_host_model::FindingEvent;
-use qd_host_rules::RULES;
+use qd_watch_rules::RULES;
 
 use crate::machine::{Simulation, at, secs};
 

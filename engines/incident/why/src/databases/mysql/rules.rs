@@ -237,7 +237,7 @@ fn replication(server: &Server<'_>, source: &Row) -> Option<Suspect> {
     if source.has("last_io_error") {
         suspect = suspect.with_note(text!(
             "Last_IO_Error is \"{}\".",
-            qd_host_rules::quote(source.text("last_io_error"), 240)
+            qd_watch_rules::quote(source.text("last_io_error"), 240)
         ));
     }
     Some(

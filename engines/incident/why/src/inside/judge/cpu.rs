@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use qd_core::Bytes;
 use qd_diagnosis::{list, text};
-use qd_host_rules::quote;
 use qd_os::text::shell_quote;
 use qd_probe_profile::FrameKind;
+use qd_watch_rules::quote;
 
 use super::{Analysis, MAX_QUOTE, MIN_ROUNDS, waits::shown};
 use crate::{

@@ -2,8 +2,8 @@
 
 use qd_core::Bytes;
 use qd_diagnosis::{Text, text};
-use qd_host_rules::quote;
 use qd_os::text::shell_quote;
+use qd_watch_rules::quote;
 
 use super::{Analysis, MAX_QUOTE, MIN_LOAD, MIN_ROUNDS};
 use crate::{

@@ -10,7 +10,7 @@ mod workers;
 use std::{cmp::Reverse, collections::BTreeMap, mem::discriminant};
 
 use qd_diagnosis::{ProcessName, Text, text};
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 
 use super::{
     observation::{Activity, Connections, Observation, OtherProcess, Thread},

@@ -2,7 +2,7 @@
 
 use qd_core::Bytes;
 use qd_diagnosis::text;
-use qd_host_rules::quote;
+use qd_watch_rules::quote;
 
 use super::{Analysis, Load, MAX_QUOTE, MIN_LOAD};
 use crate::{

@@ -17,12 +17,12 @@ use std::{
 
 use ipnet::IpNet;
 use qd_diagnosis::{Coverage, list};
-use qd_host_rules::quote;
 use qd_inspect::{
     ProcessDir, kernel,
     routing::{self, Route},
 };
 use qd_root::Capability;
+use qd_watch_rules::quote;
 
 pub(crate) use self::bans::Block;
 use self::rules::{Action, Field, Host, Packet, Rule, Table, Trace};

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
-use qd_logs_codecs::{DecodeOutput, Decoder, DecodingConfig, Encoder, EncodingConfig, End, FramingConfig, SinkType};
-use qd_logs_config::{ConfigError, Node};
-use qd_logs_model::{Batch, Line, Lines, LogBatch, LogEvent, LogSchema, MetricBatch, Origin, Rows, Value};
+use qd_pipeline_codecs::{
+    DecodeOutput, Decoder, DecodingConfig, Encoder, EncodingConfig, End, FramingConfig, SinkType,
+};
+use qd_pipeline_config::{ConfigError, Node};
+use qd_pipeline_model::{Batch, Line, Lines, LogBatch, LogEvent, LogSchema, MetricBatch, Origin, Rows, Value};
 use vrl::path::OwnedValuePath;
 
 pub fn node(json: serde_json::Value) -> Node {
@@ -14,7 +16,7 @@ pub fn node(json: serde_json::Value) -> Node {
 }
 
 pub fn config<T: serde::de::DeserializeOwned>(json: serde_json::Value) -> Result<T, ConfigError> {
-    qd_logs_config::decode(&node(json))
+    qd_pipeline_config::decode(&node(json))
 }
 
 pub fn origin() -> Arc<Origin> {
@@ -96,7 +98,7 @@ pub fn events(values: impl IntoIterator<Item = Value>) -> Batch {
 }
 
 pub fn metrics(json: impl IntoIterator<Item = serde_json::Value>) -> Batch {
-    let read = |m| qd_logs_codecs::native::metric_from_json(m).unwrap();
+    let read = |m| qd_pipeline_codecs::native::metric_from_json(m).unwrap();
     Batch::Metrics(MetricBatch {
         metrics: json.into_iter().map(read).collect(),
         ..MetricBatch::default()

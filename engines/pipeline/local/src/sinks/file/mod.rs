@@ -16,10 +16,10 @@ mod writer;
 use std::{num::NonZeroU64, path::PathBuf, time::Duration};
 
 use qd_core::Severity;
-use qd_logs_codecs::{
+use qd_pipeline_codecs::{
     EncodingConfig, FramingEncoderConfig, PathConfinement, SinkType, StreamCompression, Template, timezone_offset,
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Finalizers, InputKinds, Sink, SinkConfig,
     SinkInput,
 };
@@ -134,7 +134,7 @@ impl FileConfig {
 
 struct FileSink {
     settings: Settings,
-    encoder: qd_logs_codecs::Encoder,
+    encoder: qd_pipeline_codecs::Encoder,
     report: Reporter,
 }
 

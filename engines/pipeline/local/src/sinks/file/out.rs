@@ -8,8 +8,8 @@ use std::{
     time::Instant,
 };
 
-use qd_logs_codecs::{StreamCompression, members};
-use qd_logs_model::{Counter, Finalizers};
+use qd_pipeline_codecs::{StreamCompression, members};
+use qd_pipeline_model::{Counter, Finalizers};
 
 /// The events that a file had not written when it was closed.
 pub(super) struct Backlog {

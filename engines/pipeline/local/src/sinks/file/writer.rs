@@ -12,9 +12,9 @@ use qd_core::{
     Severity,
     retry::{Backoff, RetryPolicy},
 };
-use qd_logs_codecs::{Encoder, EventRef, PathConfinement, StreamCompression, Template};
-use qd_logs_model::{Batch, Delivery, Gauge, SinkInput};
 use qd_os::clock::{ClockHistory, ClockReading};
+use qd_pipeline_codecs::{Encoder, EventRef, PathConfinement, StreamCompression, Template};
+use qd_pipeline_model::{Batch, Delivery, Gauge, SinkInput};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -441,7 +441,7 @@ impl Writer {
         self.report.telemetry.error("failed_writing_file", "sending");
         self.report
             .telemetry
-            .discarded(lost as u64, qd_logs_model::telemetry::Intent::Unintended);
+            .discarded(lost as u64, qd_pipeline_model::telemetry::Intent::Unintended);
         self.report.log_limited("failed_writing_file", Severity::Error, || {
             format!(
                 "cannot write `{}`, dropped {lost} events: {error}",

@@ -3,8 +3,8 @@
 use std::{io, path::PathBuf};
 
 use qd_core::Severity;
-use qd_logs_codecs::{Encoder, framing::gelf_chunks};
-use qd_logs_model::{Batch, Delivery};
+use qd_pipeline_codecs::{Encoder, framing::gelf_chunks};
+use qd_pipeline_model::{Batch, Delivery};
 use rustix::net::sockopt;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 

@@ -13,9 +13,9 @@ mod tls;
 use std::{path::PathBuf, time::Duration};
 
 use qd_core::{Severity, retry::RetryPolicy};
-use qd_logs_codecs::{EncodingConfig, FramingEncoderConfig, SinkType};
-use qd_logs_config::{ConfigError, Node, carry, common::TlsConfig};
-use qd_logs_model::{
+use qd_pipeline_codecs::{EncodingConfig, FramingEncoderConfig, SinkType};
+use qd_pipeline_config::{ConfigError, Node, carry, common::TlsConfig};
+use qd_pipeline_model::{
     BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Finalizers, InputKinds, Sink, SinkConfig,
     SinkInput,
 };
@@ -80,23 +80,29 @@ impl<'de> Deserialize<'de> for SocketConfig {
         }
         let node = Node::deserialize(deserializer)?;
         let read = || -> Result<SocketConfig, ConfigError> {
-            let common: Common = qd_logs_config::decode(&node)?;
+            let common: Common = qd_pipeline_config::decode(&node)?;
             let (mode, keys): (_, &[&str]) = match common.mode.as_str() {
                 "tcp" => (
-                    Mode::Tcp(qd_logs_config::decode(&node)?),
+                    Mode::Tcp(qd_pipeline_config::decode(&node)?),
                     &["address", "keepalive", "tls", "send_buffer_bytes", "framing"],
                 ),
                 "udp" => (
-                    Mode::Udp(qd_logs_config::decode(&node)?),
+                    Mode::Udp(qd_pipeline_config::decode(&node)?),
                     &["address", "send_buffer_bytes"],
                 ),
-                "unix" | "unix_stream" => (Mode::UnixStream(qd_logs_config::decode(&node)?), &["path", "framing"]),
-                "unix_datagram" => (Mode::UnixDatagram(qd_logs_config::decode(&node)?), &["path", "framing"]),
+                "unix" | "unix_stream" => (
+                    Mode::UnixStream(qd_pipeline_config::decode(&node)?),
+                    &["path", "framing"],
+                ),
+                "unix_datagram" => (
+                    Mode::UnixDatagram(qd_pipeline_config::decode(&node)?),
+                    &["path", "framing"],
+                ),
                 other => {
                     let list = MODES.map(|m| format!("`{m}`")).join(", ");
                     return Err(
                         ConfigError::new(format!("unknown value `{other}`, expected one of {list}"))
-                            .suggest(qd_logs_config::nearest(other, MODES))
+                            .suggest(qd_pipeline_config::nearest(other, MODES))
                             .at(node.get("mode").and_then(|n| n.span))
                             .within("mode"),
                     );
@@ -186,7 +192,7 @@ impl SinkConfig for SocketConfig {
 
 type SinkParts = (Box<dyn Sink>, BoxFuture<'static, Result<(), String>>);
 
-fn stream_sink(connector: stream::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> SinkParts {
+fn stream_sink(connector: stream::Connector, encoder: qd_pipeline_codecs::Encoder, report: Reporter) -> SinkParts {
     let probe = connector.clone();
     let healthcheck = Box::pin(async move { probe.connect().await.map(drop).map_err(|e| e.to_string()) });
     (
@@ -195,7 +201,7 @@ fn stream_sink(connector: stream::Connector, encoder: qd_logs_codecs::Encoder, r
     )
 }
 
-fn datagram_sink(connector: datagram::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> SinkParts {
+fn datagram_sink(connector: datagram::Connector, encoder: qd_pipeline_codecs::Encoder, report: Reporter) -> SinkParts {
     let probe = connector.clone();
     let healthcheck = Box::pin(async move { probe.connect().await.map(drop).map_err(|e| e.to_string()) });
     (

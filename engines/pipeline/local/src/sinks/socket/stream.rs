@@ -8,8 +8,8 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_logs_codecs::Encoder;
-use qd_logs_model::Batch;
+use qd_pipeline_codecs::Encoder;
+use qd_pipeline_model::Batch;
 use rustix::{
     io::Errno,
     net::{RecvFlags, recv, sockopt},

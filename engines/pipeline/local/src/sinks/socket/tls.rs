@@ -2,8 +2,8 @@
 
 use std::{io, sync::Arc};
 
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::BuildError;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::pki_types::ServerName};
 
@@ -16,10 +16,10 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(tls: &TlsConfig, host: &str) -> Result<Client, BuildError> {
-        let config = qd_logs_tls::client(Some(tls), &[])?;
+        let config = qd_pipeline_tls::client(Some(tls), &[])?;
         Ok(Client {
             connector: TlsConnector::from(Arc::new(config)),
-            name: qd_logs_tls::server_name(tls, host)?,
+            name: qd_pipeline_tls::server_name(tls, host)?,
         })
     }
 

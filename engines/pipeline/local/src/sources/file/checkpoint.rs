@@ -17,11 +17,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{Delivery, Token};
 use qd_os::{
     atomic::{Fsync, StagedFile},
     lock::LockGuard,
 };
+use qd_pipeline_model::{Delivery, Token};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -330,7 +330,7 @@ impl Store {
             let last = store.outstanding.fetch_sub(1, Ordering::AcqRel) == 1;
             if last && store.ended.load(Ordering::Acquire) {
                 // The source has stopped, so the last token must save.
-                qd_logs_model::blocking(|| store.save());
+                qd_pipeline_model::blocking(|| store.save());
             }
         })
     }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-pub use qd_logs_codecs::multiline::{Mode, MultilineConfig};
-use qd_logs_config::common::Acknowledgements;
+pub use qd_pipeline_codecs::multiline::{Mode, MultilineConfig};
+use qd_pipeline_config::common::Acknowledgements;
 use serde::Deserialize;
 
 use crate::sources::keys::OptionalPath;

@@ -10,8 +10,8 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_logs_model::PipelineClosed;
 use qd_os::input::fill_at;
+use qd_pipeline_model::PipelineClosed;
 
 use super::{
     checkpoint::{Entry, Progress},

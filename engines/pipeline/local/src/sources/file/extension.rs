@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, path::Path};
 
-use qd_logs_model::{Finalizers, Lines, LogBatch};
+use qd_pipeline_model::{Finalizers, Lines, LogBatch};
 
 /// A selection of files and a decoder of their lines. The reader thread calls it, so it must not block.
 pub trait Extension: Debug + Send + Sync {

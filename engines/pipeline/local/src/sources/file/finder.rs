@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
-use qd_logs_model::BuildError;
+use qd_pipeline_model::BuildError;
 
 use super::config::FileConfig;
 

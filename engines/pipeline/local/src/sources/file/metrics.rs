@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_model::{Context, Counter, Gauge, InternalLog, Origin, Telemetry, Value};
+use qd_pipeline_model::{Context, Counter, Gauge, InternalLog, Origin, Telemetry, Value};
 
 /// How often a continuing failure to save checkpoints is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

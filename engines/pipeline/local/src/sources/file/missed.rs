@@ -7,8 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_logs_model::PipelineClosed;
 use qd_logs_source::Age;
+use qd_pipeline_model::PipelineClosed;
 
 use super::{
     checkpoint::{Entry, born},

@@ -34,7 +34,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, Origin, OutputPort, Shutdown, Source,
     SourceConfig, SourceOut, Value,
 };
@@ -234,7 +234,7 @@ impl FileSource {
     async fn take_directory(&self, shutdown: &mut Shutdown) -> Result<Option<Store>, ComponentError> {
         let begin = Instant::now();
         loop {
-            match qd_logs_model::blocking(|| Store::open(&self.dir)) {
+            match qd_pipeline_model::blocking(|| Store::open(&self.dir)) {
                 Ok(store) => return Ok(Some(store)),
                 Err(StoreError::Busy { ref pid, .. })
                     if *pid == std::process::id().to_string() && begin.elapsed() < HANDOVER_TIMEOUT => {}

@@ -1,7 +1,7 @@
 //! The file source's use of multi-line rules.
 
-pub(crate) use qd_logs_codecs::multiline::Rules;
-use qd_logs_model::BuildError;
+pub(crate) use qd_pipeline_codecs::multiline::Rules;
+use qd_pipeline_model::BuildError;
 
 use super::{
     config::{FileConfig, Mode, MultilineConfig},
@@ -9,7 +9,7 @@ use super::{
 };
 
 /// An unfinished message, with the offset of its first line and the bytes before that.
-pub(crate) type Group = qd_logs_codecs::multiline::Group<(u64, Mark)>;
+pub(crate) type Group = qd_pipeline_codecs::multiline::Group<(u64, Mark)>;
 
 /// Returns the rules of a configuration, or `None` if lines are not joined.
 pub(crate) fn rules(config: &FileConfig) -> Result<Option<Rules>, BuildError> {

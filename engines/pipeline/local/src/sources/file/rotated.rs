@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_logs_model::PipelineClosed;
+use qd_pipeline_model::PipelineClosed;
 
 use super::{
     checkpoint::{Entry, born},

@@ -10,7 +10,7 @@ use std::{
 
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_model::{Batch, Finalizers, Lines, LogBatch, Origin, PipelineClosed, Shutdown, SourceOut, Value};
+use qd_pipeline_model::{Batch, Finalizers, Lines, LogBatch, Origin, PipelineClosed, Shutdown, SourceOut, Value};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use vrl::path::OwnedValuePath;
 

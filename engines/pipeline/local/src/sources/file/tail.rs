@@ -20,9 +20,9 @@ use std::{
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
-use qd_logs_codecs::framing::truncated_len;
-use qd_logs_model::{Line, MAX_BATCH_EVENTS, Origin};
 use qd_os::input::fill_at;
+use qd_pipeline_codecs::framing::truncated_len;
+use qd_pipeline_model::{Line, MAX_BATCH_EVENTS, Origin};
 
 use super::{
     checkpoint::Progress,

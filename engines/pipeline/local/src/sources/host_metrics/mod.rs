@@ -9,7 +9,7 @@ mod system;
 
 use std::{collections::HashSet, num::NonZeroU64, path::PathBuf, time::Duration};
 
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, MetricBatch, OutputPort, Shutdown, Source,
     SourceConfig, SourceOut, batch::MAX_BATCH_EVENTS,
 };

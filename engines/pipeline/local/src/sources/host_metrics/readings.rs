@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::{Metric, MetricKind, MetricValue, TagValue};
+use qd_pipeline_model::{Metric, MetricKind, MetricValue, TagValue};
 
 /// The error is a message for the user.
 pub(super) type Outcome<T = ()> = Result<T, String>;

@@ -1,4 +1,4 @@
-use qd_logs_model::{MetricValue, TagValue};
+use qd_pipeline_model::{MetricValue, TagValue};
 use serde_json::json;
 
 use super::*;
@@ -46,7 +46,7 @@ fn host(root: &std::path::Path, config: serde_json::Value) -> Host {
         std::fs::write(root.join(name), text).unwrap();
     }
     Host {
-        config: qd_logs_config::decode(&config.into()).unwrap(),
+        config: qd_pipeline_config::decode(&config.into()).unwrap(),
         name: "here".to_owned(),
         procfs: root.join("proc"),
         sysfs: root.join("sys"),

@@ -11,8 +11,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{BuildError, Delivery, Token, blocking};
 use qd_os::atomic::{self, Fsync};
+use qd_pipeline_model::{BuildError, Delivery, Token, blocking};
 
 /// Where reading continues.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,13 +17,13 @@ use bytes::BytesMut;
 use chrono::{DateTime, Utc};
 use memchr::memchr;
 use qd_core::Severity;
-use qd_logs_config::common::Acknowledgements;
-use qd_logs_model::{
+use qd_logs_source::journal::field_text;
+use qd_pipeline_config::common::Acknowledgements;
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, Finalizers, Globals, LogBatch, LogEvent,
     LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Value, batch::MAX_BATCH_EVENTS,
     blocking,
 };
-use qd_logs_source::journal::field_text;
 use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
 use tokio::{

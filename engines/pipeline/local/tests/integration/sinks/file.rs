@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use qd_logs_model::Delivery;
+use qd_pipeline_model::Delivery;
 use serde_json::json;
 
 use super::{batch, build, context, counter, start, until};

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use qd_logs_model::Delivery;
+use qd_pipeline_model::Delivery;
 use serde_json::json;
 
 use super::{batch, file, start};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Delivery, Finalizers, Globals, Inlet, InternalLog, LogBatch,
     LogEvent, LogSchema, SinkInput, Telemetry, Token, Value, component::ProxySettings, telemetry::Reading,
 };
@@ -54,8 +54,8 @@ pub(crate) async fn build(
     cx: &Context,
     ty: &str,
     json: serde_json::Value,
-) -> Result<qd_logs_model::BuiltSink, BuildError> {
-    let catalog = qd_logs_local::catalog();
+) -> Result<qd_pipeline_model::BuiltSink, BuildError> {
+    let catalog = qd_pipeline_local::catalog();
     let entry = catalog.sinks.iter().find(|e| e.name == ty).unwrap();
     let config = (entry.parse)(&json.into()).map_err(|e| BuildError::new(e.to_string()))?;
     config.build(cx.clone()).await

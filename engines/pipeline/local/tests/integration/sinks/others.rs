@@ -1,8 +1,8 @@
 //! The sinks `blackhole`, `pane` and `sqlite`.
 
 use qd_core::{Overflow, Severity, Value};
-use qd_logs_local::pane::Hub;
-use qd_logs_model::Delivery;
+use qd_pipeline_local::pane::Hub;
+use qd_pipeline_model::Delivery;
 use serde_json::json;
 
 use super::{batch, build, context, counter, start, until};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use qd_logs_model::{Context, DeadLetters, Delivery, Finalizers, dead};
+use qd_pipeline_model::{Context, DeadLetters, Delivery, Finalizers, dead};
 use serde_json::{Value, json};
 
 use super::{batch, build, start, until};

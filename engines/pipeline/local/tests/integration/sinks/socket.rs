@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use qd_logs_codecs::framing::{ChunkedGelf, ChunkedGelfOptions};
-use qd_logs_model::Delivery;
+use qd_pipeline_codecs::framing::{ChunkedGelf, ChunkedGelfOptions};
+use qd_pipeline_model::Delivery;
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},

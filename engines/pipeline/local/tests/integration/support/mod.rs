@@ -13,8 +13,8 @@ use std::{
 
 use flate2::{Compression, write::GzEncoder};
 use parking_lot::{Condvar, Mutex};
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BoxFuture, ComponentError, Context, Delivery, Finalizers, Globals, InternalEvent, InternalLog, LogSchema,
     Metric, Outlet, PipelineClosed, Shutdown, SourceConfig, SourceOut, Telemetry, Value, telemetry::Reading,
 };
@@ -78,7 +78,7 @@ impl Collector {
 
 /// A configuration as a user writes it, without `type`.
 pub fn parse(ty: &str, config: serde_json::Value) -> Result<Box<dyn SourceConfig>, String> {
-    let entry = qd_logs_local::sources::entries()
+    let entry = qd_pipeline_local::sources::entries()
         .into_iter()
         .find(|e| e.name == ty)
         .unwrap_or_else(|| panic!("no source `{ty}`"));

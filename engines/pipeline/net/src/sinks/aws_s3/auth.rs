@@ -7,8 +7,8 @@ use std::{
 };
 
 use object_store::aws::{AmazonS3Builder, AwsCredential, AwsCredentialProvider};
-use qd_logs_config::Node;
-use qd_logs_model::BuildError;
+use qd_pipeline_config::Node;
+use qd_pipeline_model::BuildError;
 use serde::Deserialize;
 
 /// The source of credentials: configured keys, a profile in a file, or the environment (variables, a web identity, or
@@ -118,7 +118,7 @@ impl AwsAuth {
         {
             return Ok(Credentials::File { path, profile });
         }
-        qd_logs_tls::install_default_provider();
+        qd_pipeline_tls::install_default_provider();
         let store = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
             .with_region(region)

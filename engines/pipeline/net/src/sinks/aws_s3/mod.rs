@@ -15,14 +15,14 @@ use object_store::{
     aws::{AwsAuthorizer, AwsCredential},
     client::{HttpRequest, HttpRequestBody},
 };
-use qd_logs_codecs::{
+use qd_pipeline_codecs::{
     Compression, Encoder, EncodingConfig, EventRef, FramingEncoderConfig, SinkType, Template, timezone_offset,
 };
-use qd_logs_config::{
+use qd_pipeline_config::{
     Node,
     common::{BatchConfig, BulkBySize, RequestConfig, TlsConfig},
 };
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
 use reqwest::{Request, Url};
 use serde::Deserialize;
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};

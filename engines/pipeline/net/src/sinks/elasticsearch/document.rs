@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use qd_core::Severity;
-use qd_logs_codecs::{
+use qd_pipeline_codecs::{
     EventRef, MetricTagValues, RenderError, Template, Transformer,
     native::{MetricJson, single_tags},
 };
-use qd_logs_model::{Batch, LogSchema, Metric, Value};
+use qd_pipeline_model::{Batch, LogSchema, Metric, Value};
 use serde_json::json;
 use std::borrow::Cow;
 use vrl::path::OwnedValuePath;

@@ -12,12 +12,12 @@ use ::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use qd_core::Severity;
-use qd_logs_codecs::{Compression, MetricTagValues, Template, Transformer};
-use qd_logs_config::{
+use qd_pipeline_codecs::{Compression, MetricTagValues, Template, Transformer};
+use qd_pipeline_config::{
     Node, NodeValue,
     common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig},
 };
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
 use reqwest::{Request, Url};
 use serde::Deserialize;
 use vrl::path::{OwnedValuePath, parse_value_path};

@@ -1,7 +1,7 @@
 //! The `axiom` sink.
 
-use qd_logs_config::{ConfigError, Node, decode};
-use qd_logs_model::SinkConfig;
+use qd_pipeline_config::{ConfigError, Node, decode};
+use qd_pipeline_model::SinkConfig;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 

@@ -2,9 +2,9 @@
 
 use std::num::NonZeroUsize;
 
-use qd_logs_codecs::Transformer;
-use qd_logs_config::{ConfigError, Node, decode};
-use qd_logs_model::{SinkConfig, Value};
+use qd_pipeline_codecs::Transformer;
+use qd_pipeline_config::{ConfigError, Node, decode};
+use qd_pipeline_model::{SinkConfig, Value};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 pub(super) mod axiom;
 pub(super) mod datadog;
 
-use qd_logs_config::{ConfigError, Node, NodeValue, decode};
+use qd_pipeline_config::{ConfigError, Node, NodeValue, decode};
 
 use super::http::HttpConfig;
 

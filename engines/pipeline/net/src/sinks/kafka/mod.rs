@@ -8,9 +8,9 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use krafka::{Compression, Headers, producer::Acks};
 use qd_core::Severity;
-use qd_logs_codecs::{Encoder, EncodingConfig, EventRef, SinkType, Template};
-use qd_logs_config::common::{BatchConfig, BatchDefaults, Concurrency, RequestConfig, TlsConfig};
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig, TagValue, Value};
+use qd_pipeline_codecs::{Encoder, EncodingConfig, EventRef, SinkType, Template};
+use qd_pipeline_config::common::{BatchConfig, BatchDefaults, Concurrency, RequestConfig, TlsConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig, TagValue, Value};
 use serde::Deserialize;
 use vrl::path::{OwnedSegment, OwnedTargetPath, parse_target_path};
 

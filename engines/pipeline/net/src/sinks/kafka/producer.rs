@@ -10,7 +10,7 @@ use krafka::{
     producer::{Acks, Producer},
 };
 use qd_core::Severity;
-use qd_logs_model::BoxFuture;
+use qd_pipeline_model::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tokio::sync::{Mutex, OnceCell};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use qd_logs_codecs::{EventRef, RenderError, Template};
-use qd_logs_model::Value;
+use qd_pipeline_codecs::{EventRef, RenderError, Template};
+use qd_pipeline_model::Value;
 use vrl::path::{OwnedTargetPath, parse_target_path};
 
 /// Templates of names and values. A name that ends in `*` takes an object, and expands to one pair per field, with the

@@ -13,9 +13,9 @@ use ::http::{HeaderMap, HeaderValue, Method, header};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use qd_core::Severity;
-use qd_logs_codecs::{Compression, Encoder, EncodingConfig, EventRef, RenderError, SinkType, Template};
-use qd_logs_config::common::{BatchConfig, BatchDefaults, Concurrency, RequestConfig, TlsConfig};
-use qd_logs_model::{
+use qd_pipeline_codecs::{Compression, Encoder, EncodingConfig, EventRef, RenderError, SinkType, Template};
+use qd_pipeline_config::common::{BatchConfig, BatchDefaults, Concurrency, RequestConfig, TlsConfig};
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, Context, EventKind, InputKinds, LogSchema, SinkConfig, Value,
     telemetry::Intent,
 };

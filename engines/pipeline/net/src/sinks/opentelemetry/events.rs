@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::{
     },
 };
 use prost::Message;
-use qd_logs_model::{EventKind, LogSchema, Value};
+use qd_pipeline_model::{EventKind, LogSchema, Value};
 use vrl::value::ObjectMap;
 
 use super::Signal;

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::{
     resource::v1::Resource,
 };
 use prost::Message;
-use qd_logs_model::{Metric, MetricKind, MetricValue, TagValue, Value};
+use qd_pipeline_model::{Metric, MetricKind, MetricValue, TagValue, Value};
 
 use super::events::{attribute, nanoseconds};
 use crate::sinks::prometheus::{buckets, histogram};

@@ -6,13 +6,13 @@ mod metrics;
 use bytes::Bytes;
 use chrono::Utc;
 use prost::Message;
-use qd_logs_codecs::Compression;
-use qd_logs_config::{
+use qd_pipeline_codecs::Compression;
+use qd_pipeline_config::{
     ConfigError, Node,
     common::{BatchConfig, RealtimeByEvents, RequestConfig, TlsConfig},
     decode,
 };
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, LogSchema, SinkConfig};
+use qd_pipeline_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, LogSchema, SinkConfig};
 use serde::Deserialize;
 
 use super::{RequestSink, http::HttpConfig, protobuf::ProtobufService};

@@ -10,8 +10,8 @@ use ::http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_config::common::TlsConfig;
-use qd_logs_model::{
+use qd_pipeline_config::common::TlsConfig;
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, InputKinds, Resource, Shutdown, Sink, SinkConfig,
     SinkInput, telemetry::Intent,
 };

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use chrono::Utc;
 use indexmap::IndexMap;
 use prost::Message;
-use qd_logs_codecs::{Compression, Template};
-use qd_logs_config::{
+use qd_pipeline_codecs::{Compression, Template};
+use qd_pipeline_config::{
     Node, carry,
     common::{BatchConfig, Concurrency, RealtimeByEvents, RequestConfig, RequestDefaults, TlsConfig},
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, MetricKind, MetricValue, SinkConfig, Statistic,
 };
 use serde::{Deserialize, Deserializer};
@@ -47,10 +47,10 @@ impl<'de> Deserialize<'de> for BatchOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let node = Node::deserialize(deserializer)?;
         Ok(BatchOptions {
-            limits: qd_logs_config::decode(&node).map_err(carry)?,
+            limits: qd_pipeline_config::decode(&node).map_err(carry)?,
             aggregate: node
                 .get("aggregate")
-                .map(qd_logs_config::decode)
+                .map(qd_pipeline_config::decode)
                 .transpose()
                 .map_err(carry)?,
         })

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use indexmap::IndexMap;
-use qd_logs_model::MetricValue;
+use qd_pipeline_model::MetricValue;
 
 use super::store::{Series, SeriesValue, State, Store, quantiles};
 use crate::prometheus::proto::MetricType;
@@ -138,7 +138,7 @@ fn number(value: f64) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
-    use qd_logs_model::{Metric, MetricKind, Sample, Statistic, TagValue};
+    use qd_pipeline_model::{Metric, MetricKind, Sample, Statistic, TagValue};
     use tokio::time::Instant;
 
     use super::*;

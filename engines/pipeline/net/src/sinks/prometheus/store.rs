@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use chrono::{DateTime, Utc};
 use indexmap::{IndexMap, map::Entry};
-use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, TagValue};
+use qd_pipeline_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, TagValue};
 use tokio::time::Instant;
 
 const MAX_SERIES: usize = 1_000_000;

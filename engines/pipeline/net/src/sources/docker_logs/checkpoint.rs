@@ -12,8 +12,8 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
-use qd_logs_model::{Delivery, Token, blocking};
 use qd_os::atomic::{self, Fsync};
+use qd_pipeline_model::{Delivery, Token, blocking};
 use serde::{Deserialize, Serialize};
 
 pub(super) const FILE_NAME: &str = "containers.json";
@@ -192,7 +192,7 @@ impl Checkpoints {
 
 #[cfg(test)]
 mod tests {
-    use qd_logs_model::Finalizers;
+    use qd_pipeline_model::Finalizers;
 
     use super::*;
 

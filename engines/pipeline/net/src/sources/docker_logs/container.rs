@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
 use futures::{FutureExt, StreamExt};
 use qd_core::Severity;
-use qd_logs_codecs::multiline::Rules;
-use qd_logs_model::{Context, EventKind, Finalizers, LogEvent, LogSchema, MAX_BATCH_EVENTS, PipelineClosed, Value};
+use qd_pipeline_codecs::multiline::Rules;
+use qd_pipeline_model::{Context, EventKind, Finalizers, LogEvent, LogSchema, MAX_BATCH_EVENTS, PipelineClosed, Value};
 use vrl::path::OwnedValuePath;
 
 use super::{

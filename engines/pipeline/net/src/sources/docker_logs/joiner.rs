@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use qd_logs_codecs::multiline::{Group, Rules};
-use qd_logs_model::{LogEvent, Value};
+use qd_pipeline_codecs::multiline::{Group, Rules};
+use qd_pipeline_model::{LogEvent, Value};
 use vrl::path::OwnedValuePath;
 
 use super::checkpoint::Position;

@@ -24,9 +24,9 @@ use bollard::{
 use chrono::{DateTime, Utc};
 use futures::StreamExt;
 use qd_core::Severity;
-use qd_logs_codecs::multiline::{MultilineConfig, Rules};
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_codecs::multiline::{MultilineConfig, Rules};
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, EventKind, Globals, OutputPort, Shutdown, Source, SourceConfig,
     SourceOut, blocking,
 };

@@ -7,7 +7,7 @@ use std::{
 
 use krafka::consumer::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata, TopicPartition};
 use qd_core::Severity;
-use qd_logs_model::{Context, Delivery, Token};
+use qd_pipeline_model::{Context, Delivery, Token};
 use tokio::sync::{Mutex, watch};
 
 use super::offsets::Offsets;

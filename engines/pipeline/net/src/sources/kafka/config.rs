@@ -7,9 +7,9 @@ use krafka::{
     Kafka,
     consumer::{AutoOffsetReset, ConsumerBuilder, IsolationLevel, PartitionAssignmentStrategy},
 };
-use qd_logs_codecs::{DecodingConfig, FramingConfig};
-use qd_logs_config::common::{Acknowledgements, TlsConfig};
-use qd_logs_model::{BuildError, Context};
+use qd_pipeline_codecs::{DecodingConfig, FramingConfig};
+use qd_pipeline_config::common::{Acknowledgements, TlsConfig};
+use qd_pipeline_model::{BuildError, Context};
 use regex::Regex;
 use serde::Deserialize;
 

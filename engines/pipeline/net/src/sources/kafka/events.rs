@@ -5,8 +5,8 @@ use std::sync::Arc;
 use chrono::{DateTime, Utc};
 use krafka::ConsumerRecord;
 use qd_core::Severity;
-use qd_logs_codecs::{Decoder, Deserializer, FramingConfig};
-use qd_logs_model::{Batch, BuildError, Context, EventKind, LogBatch, Origin, Value, telemetry::Intent};
+use qd_pipeline_codecs::{Decoder, Deserializer, FramingConfig};
+use qd_pipeline_model::{Batch, BuildError, Context, EventKind, LogBatch, Origin, Value, telemetry::Intent};
 use vrl::path::OwnedValuePath;
 
 use super::KafkaConfig;

@@ -13,7 +13,7 @@ use krafka::{
     consumer::{Consumer, TopicPartition},
 };
 use qd_core::{Severity, retry::RetryPolicy};
-use qd_logs_model::{
+use qd_pipeline_model::{
     BoxFuture, BuildError, ComponentError, Context, Delivery, Finalizers, OutputPort, PipelineClosed, Shutdown, Source,
     SourceConfig, SourceOut,
 };

@@ -2,7 +2,7 @@
 
 use chrono::Utc;
 use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
-use qd_logs_model::{LogEvent, LogSchema, Value};
+use qd_pipeline_model::{LogEvent, LogSchema, Value};
 use vrl::{owned_value_path, path::OwnedValuePath};
 
 use super::value::{any, attributes, hex, time};

@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::{
     },
     resource::v1::Resource,
 };
-use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue, Tags};
+use qd_pipeline_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue, Tags};
 
 /// `AGGREGATION_TEMPORALITY_DELTA`.
 const DELTA: i32 = 1;

@@ -19,11 +19,11 @@ use opentelemetry_proto::tonic::collector::{
     trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse},
 };
 use prost::Message;
-use qd_logs_config::{
+use qd_pipeline_config::{
     Node, NodeValue,
     common::{Acknowledgements, TlsConfig},
 };
-use qd_logs_model::{
+use qd_pipeline_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, EventKind, LogSchema, OutputPort, Resource, Shutdown,
     Source, SourceConfig, SourceOut,
 };

@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::trace::v1::{
     ResourceSpans, Span,
     span::{Event, Link},
 };
-use qd_logs_model::{LogEvent, Value};
+use qd_pipeline_model::{LogEvent, Value};
 
 use super::{
     logs::filled,

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use chrono::DateTime;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 
 /// Nesting of a value beyond which it is read as null.
 const MAX_DEPTH: usize = 64;

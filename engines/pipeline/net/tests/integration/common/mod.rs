@@ -18,8 +18,8 @@ use hyper_util::{
     server::conn::auto,
 };
 use parking_lot::Mutex;
-use qd_logs_config::Node;
-use qd_logs_model::*;
+use qd_pipeline_config::Node;
+use qd_pipeline_model::*;
 use tokio::sync::{mpsc, watch};
 use vrl::path::OwnedValuePath;
 
@@ -175,7 +175,7 @@ impl SinkResult {
 }
 
 pub fn sink_config(kind: &str, config: serde_json::Value) -> Box<dyn SinkConfig> {
-    let catalog = qd_logs_net::catalog();
+    let catalog = qd_pipeline_net::catalog();
     let entry = catalog.sinks.iter().find(|e| e.name == kind).unwrap();
     (entry.parse)(&node(config)).unwrap_or_else(|e| panic!("{e}"))
 }
@@ -304,7 +304,7 @@ pub async fn run_source(kind: &str, config: serde_json::Value) -> RunningSource 
 /// As [`run_source`], in a context that the test looks into.
 pub async fn run_source_in(cx: Context, kind: &str, config: serde_json::Value) -> RunningSource {
     let mut log = cx.log.subscribe();
-    let catalog = qd_logs_net::catalog();
+    let catalog = qd_pipeline_net::catalog();
     let entry = catalog.sources.iter().find(|e| e.name == kind).unwrap();
     let config = (entry.parse)(&node(config)).unwrap_or_else(|e| panic!("{e}"));
     let source = config.build(cx).await.unwrap_or_else(|e| panic!("{e}"));
@@ -343,6 +343,6 @@ pub fn once(flag: &AtomicBool) -> bool {
 
 /// Returns a builder for a test's own HTTP client.
 pub fn client_builder() -> reqwest::ClientBuilder {
-    qd_logs_tls::install_default_provider();
+    qd_pipeline_tls::install_default_provider();
     reqwest::Client::builder()
 }

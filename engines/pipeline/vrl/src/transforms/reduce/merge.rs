@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use chrono::{DateTime, Utc};
-use qd_logs_model::Value;
+use qd_pipeline_model::Value;
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 /// A merge strategy, by the name it has in the configuration.

@@ -5,8 +5,8 @@ mod merge;
 use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
-use qd_logs_config::Node;
-use qd_logs_model::{
+use qd_pipeline_config::Node;
+use qd_pipeline_model::{
     Batch, BuildError, Context, EventKind, Finalizers, InputKinds, LogEvent, Metadata, OutputPort, Telemetry,
     Transform, TransformConfig, TransformOut, Value, batch::value_size,
 };

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
-use qd_logs_model::{Line, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
+use qd_pipeline_model::{Line, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
 
 use super::{
     super::mark::{Mark, last},
