@@ -44,21 +44,10 @@ fn the_console_has_the_viewer_without_pipelines_and_vrl() {
 
 #[test]
 fn the_released_features_keep_filters_in_vrl() {
-    for (package, feature) in [
-        ("quarterdeck", "logs"),
-        ("quarterdeck", "server"),
-        ("qd-server", "logs"),
-    ] {
-        let built = packages(&[
-            "--edges=normal",
-            "-p",
-            package,
-            "--no-default-features",
-            "--features",
-            feature,
-        ]);
+    for feature in ["logs", "server"] {
+        let built = packages(&["--edges=normal", "--no-default-features", "--features", feature]);
         let has_vrl = |line: &String| line.starts_with("qd-logs-condition ") && line.ends_with("vrl]");
-        assert!(built.iter().any(has_vrl), "{package}/{feature}");
+        assert!(built.iter().any(has_vrl), "{feature}");
     }
 }
 

@@ -116,7 +116,7 @@ fn session() -> (House, Term) {
     let house = House::new();
     let absent = format!("unix://{}/absent.sock", house.path().display());
     let house = house
-        .env("QD_LOG", "info,qd_server::session=debug")
+        .env("QD_LOG", "info,qd_session::session=debug")
         .env("DOCKER_HOST", &absent);
     for (name, text) in FILES {
         house.file(name, text);

@@ -44,7 +44,7 @@ use qd_command::{
     Cli, DropIn, EarlyCommand, Failure,
     output::{self, print_stderr},
 };
-use qd_pane::Fronts;
+use qd_pane::{Fronts, RecordFields};
 
 pub use parser::{command, parse};
 pub use short_flags::resolve as resolve_short_flags;
@@ -55,7 +55,7 @@ static CONFIG_FILE: OnceLock<Option<PathBuf>> = OnceLock::new();
 
 /// Returns the text of `--version` after the program's name.
 pub(crate) fn version() -> &'static str {
-    VERSION.get().unwrap_or(&qd_version::version!())
+    VERSION.get().unwrap_or(&env!("CARGO_PKG_VERSION"))
 }
 
 /// Raises a very low soft limit on open files to the usual 1,024. Shells inherit it, and `select` fails above that.
@@ -76,12 +76,6 @@ pub(crate) fn require_terminal() -> Result<(), Failure> {
     ))
 }
 
-/// Runs [`main`] with a version that names the commit. The executable passes it, so that a commit rebuilds no library.
-pub fn main_with_version(fronts: Fronts, version: &'static str) -> ExitCode {
-    VERSION.get_or_init(|| version);
-    main(fronts)
-}
-
 /// Returns the configuration file of this process. It is the default one until the command line has been parsed.
 #[must_use]
 pub fn config_file() -> PathBuf {
@@ -89,8 +83,10 @@ pub fn config_file() -> PathBuf {
     chosen.unwrap_or_else(|| qd_command::session::paths().config_file())
 }
 
-/// Runs the command line of this process.
-pub fn main(fronts: Fronts) -> ExitCode {
+/// Runs the command line of this process. The executable passes the version, so that a commit rebuilds no library.
+pub fn main(fronts: Fronts, version: &'static str) -> ExitCode {
+    VERSION.get_or_init(|| version);
+    qd_bus::register_fields(fronts.extensions::<RecordFields>().map(|fields| fields.schema));
     let args = Vec::from_iter(std::env::args_os());
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
         let treatment = match guard::check_drop_in(drop_in) {

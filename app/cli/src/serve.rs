@@ -208,8 +208,8 @@ fn parse_size(text: &str) -> Result<Size, Failure> {
     size.ok_or_else(|| Failure::usage(format!("invalid size {text}: expected COLSxROWS, such as 80x24")))
 }
 
-/// Parses `QD_LOG`, in which the session's crate also has its former name. The default is `info`.
+/// Parses `QD_LOG`. The default is `info`.
 fn log_filter(text: Option<String>) -> EnvFilter {
-    let filter = text.and_then(|text| EnvFilter::try_new(text.replace("qd_server", "qd_session")).ok());
+    let filter = text.and_then(|text| EnvFilter::try_new(text).ok());
     filter.unwrap_or_else(|| "info".into())
 }

@@ -55,7 +55,7 @@ fn check(cli: &Cli, file: &std::path::Path) -> Result<(), Failure> {
         " (not found; using defaults)"
     };
     for (label, value) in [
-        ("version", qd_version::version!().to_owned()),
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
         ("config", format!("{}{there}", file.display())),
         ("layouts", layouts.display().to_string()),
         ("themes", qd_session::theme_dir(config).display().to_string()),

@@ -2,7 +2,6 @@
 //! The server reads keys and writes frames directly if it can, and through the client otherwise. The client holds no
 //! session state and restores the terminal on every exit path.
 
-mod compat;
 mod loan;
 pub mod modes;
 pub mod probe;

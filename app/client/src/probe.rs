@@ -6,9 +6,6 @@ use qd_proto::Capabilities;
 
 use crate::decode::{Reply, Scheme};
 
-#[allow(deprecated)]
-pub use crate::compat::may_ask;
-
 /// Terminals that support all painter features, by prefix of their XTVERSION reply or `TERM_PROGRAM`.
 const FULL_FEATURED_TERMINALS: &[&str] = &[
     "kitty",

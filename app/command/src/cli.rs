@@ -15,8 +15,7 @@ use crate::{output::print_stderr, pane::Launcher, session};
 ///
 /// If something is slow or fails, start with `qd why [URL | HOST:PORT | SERVICE]`.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "qd", version = qd_version::version!(), max_term_width = 100)]
-#[non_exhaustive]
+#[command(name = "qd", version = env!("CARGO_PKG_VERSION"), max_term_width = 100)]
 pub struct Cli {
     /// Session name, or ssh://user@host/session (default: the current session). Write -s before an engine's command
     #[arg(short, long, global = true, value_name = "NAME")]

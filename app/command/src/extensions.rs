@@ -27,7 +27,6 @@ pub type ShortFlag = (&'static str, char, FlagMeaning);
 
 /// What a short flag does after a command.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum FlagMeaning {
     /// It stands for this long flag, which takes a value.
     Long(&'static str),
@@ -38,7 +37,6 @@ pub enum FlagMeaning {
 type Outcome = Result<Result<(), Failure>, clap::Error>;
 
 /// A [`Command`] without its type. The subcommands of commands with the same name are merged.
-#[non_exhaustive]
 pub struct Commands {
     /// Returns whether a word names one of them, without building their parser. Aliases are unknown to it.
     pub has: fn(&str) -> bool,
@@ -89,7 +87,6 @@ extension! {
 
 /// The result of a check of `qd doctor`, with its message.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum CheckResult {
     /// Nothing is wrong.
     Passed(String),

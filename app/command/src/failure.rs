@@ -10,7 +10,6 @@ pub const EXIT_INCOMPLETE: u8 = 3;
 
 /// The error that ends a command.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Failure {
     /// The exit status.
     pub status: u8,

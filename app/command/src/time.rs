@@ -73,7 +73,6 @@ impl TypedValueParser for TimeParser {
 
 /// The flags that limit a time range.
 #[derive(Debug, Clone, Default, Args)]
-#[non_exhaustive]
 pub struct TimeArgs {
     /// Start at this time, such as 15m (ago), "2 hours ago", yesterday, 12:30 or 2026-11-23T12:30
     #[arg(long, value_name = "TIME", value_parser = TimeParser, allow_hyphen_values = true)]
@@ -85,7 +84,6 @@ pub struct TimeArgs {
 
 /// An inclusive range of time. A missing bound is open.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct TimeRange {
     /// The first timestamp.
     pub since: Option<Timestamp>,

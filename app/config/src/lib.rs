@@ -3,7 +3,6 @@
 //! keep data off the disk take their strictest value instead. This crate writes no files.
 
 mod actions;
-mod compat;
 mod diagnostic;
 mod dump;
 mod hooks;
@@ -28,8 +27,6 @@ use std::path::Path;
 
 use qd_mux::{CopyKeys, Keymap};
 
-#[allow(deprecated)]
-pub use compat::Loaded;
 pub use diagnostic::{Diagnostic, Severity};
 pub use dump::dump;
 pub use hooks::{EVENTS, Hook};

@@ -14,7 +14,6 @@ pub(crate) const UNAVAILABLE: &str = "refused by --read-only";
 
 /// The effect of a command, an action or a pane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// It only reads.
     Read,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 /// A Kubernetes workload, with the cluster in which it was seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Workload {
     /// The kind and name, such as `deployment/web`.
     pub object: String,
@@ -33,7 +32,6 @@ impl Workload {
 
 /// A reference to one service. Its receiver resolves it in the model of services, and refuses one that fits several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServiceRef {
     /// A service of this machine, by a name that `qd why` accepts: `shop.service`, a container's name, `pid:812` or
     /// `port 8080`. Use the most exact name that is known.

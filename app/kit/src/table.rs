@@ -30,7 +30,6 @@ fn cut_start(text: &str, columns: usize) -> Option<String> {
 
 /// The order of a table's rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Sort {
     /// The index of the column.
     pub column: usize,

@@ -29,7 +29,6 @@ const COMMAND_COLUMNS: &[&str] = &["name", "category", "doc"];
 
 /// The columns of a text table. Cells are padded by display width, and their control characters are escaped.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TableLayout {
     columns: Vec<Column>,
     /// The number of spaces between columns.

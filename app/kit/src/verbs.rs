@@ -18,7 +18,6 @@ pub const FINISHED_TITLE: &str = "qd manage: finished";
 
 /// An action on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServiceVerb {
     /// Opens its tab.
     OpenTab,

@@ -94,7 +94,6 @@ impl Tab {
 
 /// The areas that [`View::draw_around_table`] leaves to the kit. An empty one is not drawn.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct TableAreas {
     /// The area of the table.
     pub table: Rect,

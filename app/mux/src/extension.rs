@@ -7,7 +7,6 @@ use crate::{Action, SessionOp};
 
 /// An action without a variant of its own in [`Action`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extension {
     /// Start the root view, or offer to end it if it is on.
     RootView,

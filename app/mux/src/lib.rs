@@ -6,7 +6,6 @@
 mod action;
 mod arrange;
 mod arrangement;
-mod compat;
 mod console;
 mod context;
 mod error;
@@ -28,8 +27,6 @@ mod words;
 
 pub use action::{Action, Change, CopyKeys, CopyOp, Extent, Format, Invocation, Styling, Target};
 pub use arrange::{Arrange, LayoutSource, OpenRequest, PaneOp, Scope, SurplusPolicy};
-#[allow(deprecated)]
-pub use compat::*;
 pub use console::{ConsoleOp, Rule, RuleKind};
 pub use context::{Context, enabled};
 pub use error::{ActionError, ApplyError, WordsError};

@@ -13,7 +13,6 @@ use crate::{
 
 /// The way to start a plugin, which matters if it is already running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum LaunchMode {
     /// Starts another instance.
     Load,
@@ -29,7 +28,6 @@ pub enum LaunchMode {
 
 /// A message for plugins. With neither `pane` nor `plugin`, all of them receive it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PluginMessage {
     /// The receiver's pane.
     pub pane: Option<PaneId>,

@@ -9,7 +9,6 @@ use crate::OpenContext;
 
 /// A change that a user has requested. None of its texts may hold a secret or a stored value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Change {
     /// The name of the changed service.
     pub service: String,

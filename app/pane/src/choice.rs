@@ -20,7 +20,6 @@ pub const RUNNING: &str = "running";
 
 /// The effect of choosing a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Launch {
     /// Starts the pane as the layout describes it.
     Configured,
@@ -34,7 +33,6 @@ pub enum Launch {
 
 /// Something that a pane can be used on.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Target {
     /// The program or the purpose.
     pub name: String,
@@ -63,7 +61,6 @@ impl Target {
 
 /// The texts of one kind's choice.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Choice {
     /// The kind of pane that replaces the plain list, if this build has it. It gets [`crate::OpenContext::chooser`].
     pub list: Option<&'static str>,

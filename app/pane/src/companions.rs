@@ -9,7 +9,6 @@ use qd_mux::PaneSpec;
 
 /// The purpose of a companion. A tab has at most one pane for each role, laid out in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Role {
     /// The requests that the subject serves.
     Requests,
@@ -62,7 +61,6 @@ impl Role {
 
 /// A leading pane's current request to the session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Companions {
     /// The exact identity of what the tab was opened for, however the user spelled it. It does not move with the
     /// selection. A new tab whose leader has the subject of an older tab is closed, and the older one is shown. An

@@ -12,7 +12,6 @@ use crate::{Refused, kind::OpenContext};
 
 /// The log that a host pane's selection leads to.
 #[derive(Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub enum LogTarget {
     /// There is no finding, or its culprit has no log.
     #[default]

@@ -14,7 +14,6 @@ pub trait Extension: Any + Sync {}
 macro_rules! extension {
     ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$doc])*
-        #[non_exhaustive]
         pub struct $name {
             $($(#[$field_doc])* pub $field: $type,)*
         }
@@ -28,6 +27,14 @@ macro_rules! extension {
 
         impl $crate::Extension for $name {}
     };
+}
+
+extension! {
+    /// The typed fields of an engine's records, for the filters of alerts, pipes and recordings.
+    RecordFields {
+        /// Returns them.
+        schema: fn() -> qd_core::Schema,
+    }
 }
 
 /// The panes and the command line of one engine.

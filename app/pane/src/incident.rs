@@ -22,7 +22,6 @@ pub fn are_reported(spec: &PaneSpec) -> Result<bool, Refused> {
 
 /// Harm to a service, as one pane sees it. Its texts are not redacted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Incident {
     /// The ID that the pane's engine gave it. Another engine, or the same one after a restart, gives another.
     pub id: String,
@@ -51,7 +50,6 @@ pub struct Incident {
 
 /// The service that an [`Incident`] harms.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HarmedService {
     /// The name that panes show.
     pub name: String,

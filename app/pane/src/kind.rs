@@ -56,7 +56,6 @@ pub(crate) enum OpenFunction {
 
 /// A kind of pane.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct PaneKind {
     /// The name in layouts and commands.
     pub name: &'static str,
@@ -207,7 +206,6 @@ pub struct PaneContext {
 pub(crate) type SharedValues = Mutex<Vec<Weak<dyn Any + Send + Sync>>>;
 
 /// Everything that opening a pane needs.
-#[non_exhaustive]
 pub struct OpenContext<'a> {
     /// The runtime of the session's engines.
     pub runtime: &'a tokio::runtime::Handle,

@@ -7,7 +7,6 @@ pub mod change;
 pub mod choice;
 mod chooser;
 pub mod companions;
-mod compat;
 mod copy;
 mod crash_test;
 pub mod culprit_log;
@@ -31,9 +30,8 @@ mod terminal;
 pub mod view;
 pub mod workload_map;
 
-pub use compat::DEFAULT_TIME_CURSOR;
 pub use copy::copied_message;
-pub use front::{Engine, Extension, Front, Fronts};
+pub use front::{Engine, Extension, Front, Fronts, RecordFields};
 pub use frozen::FrozenScreen;
 pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recording};
 pub use kind::{

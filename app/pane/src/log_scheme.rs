@@ -21,7 +21,6 @@ crate::extension! {
 }
 
 /// One log in the CRI format.
-#[non_exhaustive]
 pub struct LogStream {
     /// The name in the pane's rows.
     pub label: String,

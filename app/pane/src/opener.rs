@@ -15,7 +15,6 @@ use crate::{
 };
 
 /// The owned form of an [`OpenContext`], with the function of one kind. The registry of a session creates it.
-#[non_exhaustive]
 pub struct PaneOpener {
     pub(crate) chooser: Option<Chooser>,
     pub(crate) shell_dir: Option<std::path::PathBuf>,

@@ -50,7 +50,6 @@ pub type RenderWriteUp = fn(&WriteUpRequest<'_>, &Redaction) -> Result<String, R
 
 /// The subject of a write-up.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct WriteUpRequest<'a> {
     /// The session's recording, which has been flushed, or the reason why it cannot be read.
     pub recording: Option<Result<&'a Reader, &'a str>>,
@@ -63,7 +62,6 @@ pub struct WriteUpRequest<'a> {
 }
 
 /// The source of the Markdown that the action `report` writes.
-#[non_exhaustive]
 pub struct ReportSource {
     /// Returns the redacted report on a time in a bundle, or else on the present.
     pub render: fn(Option<BundleTime<'_>>, &Redaction) -> Result<String, Refused>,

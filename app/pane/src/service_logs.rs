@@ -32,7 +32,6 @@ pub fn read_secrets(fronts: crate::Fronts) {
 
 /// The part of a log that a [`LogReader`] writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LogExtent {
     /// This many of the last lines. The read times out after a few seconds.
     Last(u64),

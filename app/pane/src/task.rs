@@ -6,7 +6,6 @@ use crate::{choice::options, extension};
 
 /// The effect of choosing a [`Task`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TaskEffect {
     /// Shows a pane of this kind with these options. The task is omitted if the build lacks the kind.
     View(&'static str, BTreeMap<String, String>),
@@ -20,7 +19,6 @@ pub enum TaskEffect {
 
 /// Something that a user may want to do, with the words that find it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Task {
     /// A few plain words, unique among the tasks.
     pub title: String,

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// It is the trailer of the action's frame (see [`crate::FrameBuf::take_msg_with_trailer`]), which older servers skip.
 /// Values may be secrets, so its `Debug` form omits them.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CallerEnvironment {
     /// The values by name. `None` stands for one that is not UTF-8.
     pub variables: BTreeMap<String, Option<String>>,

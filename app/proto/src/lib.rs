@@ -5,7 +5,6 @@
 //! build's name as u8, the name). After that every frame is a u32 LE length (at most [`MAX_FRAME`]) and that many bytes
 //! of `postcard`: a message, and optionally a trailer, which a reader that does not know it skips.
 
-mod compat;
 mod control;
 pub mod decode;
 mod environment;
@@ -13,8 +12,6 @@ pub mod loan;
 mod message;
 mod wire;
 
-#[allow(deprecated)]
-pub use compat::Make;
 pub use control::Control;
 pub use environment::CallerEnvironment;
 pub use message::{

@@ -72,7 +72,7 @@ impl Hello {
     pub fn ours() -> Self {
         Self {
             protocol: protocol(),
-            build: qd_version::version!().to_owned(),
+            build: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
 

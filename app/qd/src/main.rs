@@ -11,7 +11,7 @@ mod memory;
 mod tests;
 
 // These are dependencies for their features alone.
-use {ciborium as _, qd_bus as _, vte as _};
+use {ciborium as _, vte as _};
 
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The man page lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
@@ -49,5 +49,5 @@ fn main() -> std::process::ExitCode {
     qd_wasm::serve_if_compiler();
     #[cfg(any(feature = "host", feature = "log-viewer", feature = "probe", feature = "fleet"))]
     qd_service_logs::set_formats_loader(log_formats::load);
-    qd_cli::main_with_version(FRONTS, env!("QD_BUILD_VERSION"))
+    qd_cli::main(FRONTS, env!("QD_BUILD_VERSION"))
 }

@@ -14,7 +14,6 @@ const MAX_RECORDING_BYTES: usize = 32 << 20;
 
 /// A session without a holder, which is never saved and ends when its client leaves.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub enum TemporarySession {
     /// One view without a tab bar. Its programs are not told of the session.
     Tool(Box<PaneSpec>),
@@ -33,7 +32,6 @@ pub enum TemporarySession {
 
 /// An entry that the command of a temporary console adds to the palette.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct PaletteEntry {
     /// The text of its row.
     pub title: String,

@@ -16,7 +16,6 @@ use crate::{
 
 /// The identity of a session's socket, which a rename keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SocketId {
     inode: u64,
     bound_at: SystemTime,

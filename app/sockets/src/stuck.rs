@@ -39,7 +39,6 @@ const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The way in which a session has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SessionEnd {
     /// It shut down by itself.
     Orderly,

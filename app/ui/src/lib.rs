@@ -5,15 +5,12 @@
 
 pub mod bars;
 mod canvas;
-mod compat;
 pub mod edit;
 pub mod overlay;
 pub mod pane_frame;
 pub mod theme;
 
 pub use canvas::{blit, fit, width, wrap};
-#[allow(deprecated)]
-pub use compat::Look;
 pub use overlay::{
     Completer, Completion, Confirm, ConfirmKind, Feed, KeyMenu, Level, Multi, Outcome, Overlay, PickItem, Picker,
     Prompt, Submit, Toasts, Turnover, Verb, Viewer, ViewerLine,

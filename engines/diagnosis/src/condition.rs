@@ -10,7 +10,6 @@ use crate::{Claim, Detail, Endpoint, ProcessName, Text};
 /// The part that a condition can have in a diagnosis.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     /// Errors that a service reports. The requests that it serves decide their severity.
     Symptom,
@@ -25,7 +24,6 @@ pub enum Role {
 /// The evidence for a link, strongest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Basis {
     /// The effect names the cause, as an error names an address. An effect belongs to all such causes.
     Observed,
@@ -44,7 +42,6 @@ pub enum Basis {
 /// A possible cause in the same window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Link {
     /// The cause's rule.
     pub rule: String,
@@ -72,7 +69,6 @@ impl Link {
 /// An abnormal state of an entity, as an engine's rule has detected it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Condition {
     /// The rule's stable name.
     pub rule: String,

@@ -11,7 +11,6 @@ use crate::{Detail, Diagnosis, Text, Window, list, text};
 /// How much of an area was examined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Visibility {
     /// All of it.
     Complete,
@@ -26,7 +25,6 @@ pub enum Visibility {
 /// A collector's account of one area, from the start of its fact.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Coverage {
     /// The area, such as `logs` or `pods`.
     pub area: String,
@@ -89,7 +87,6 @@ impl Coverage {
 
 /// A rendered limit of a verdict. It is displayed as a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Gap {
     /// The scopes that have it, if the verdict is about several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -118,7 +115,6 @@ impl fmt::Display for Gap {
 
 /// The overall result of a diagnosis.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// There is a warning or an error.
     Problems,
@@ -214,7 +210,6 @@ fn distinct<'a>(areas: impl Iterator<Item = &'a String>) -> Vec<String> {
 
 /// A verdict with its time and its limits, in the words that all engines use. Control characters are not escaped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Assessment {
     /// The verdict.
     pub verdict: Verdict,

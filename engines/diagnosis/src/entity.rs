@@ -9,7 +9,6 @@ const GUEST_PREFIX: &str = "guest ";
 /// The type of an [`Entity`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum EntityKind {
     /// The host or cluster of the window.
     #[default]
@@ -32,7 +31,6 @@ pub enum EntityKind {
 /// Something whose identity outlives a pid. It is unique within its window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Entity {
     /// The type.
     pub kind: EntityKind,
@@ -87,7 +85,6 @@ impl fmt::Display for Entity {
 /// A process, which is displayed as `nginx[812]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ProcessName {
     /// The program.
     pub name: String,

@@ -18,7 +18,6 @@ const MIN_FAILURES: u64 = 3;
 /// The facts about one host or cluster over a span of time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Window {
     /// The name of the host or cluster.
     pub scope: String,
@@ -32,7 +31,6 @@ pub struct Window {
 
 /// An observation about an entity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Fact {
     /// Its subject.
     #[serde(default)]
@@ -63,7 +61,6 @@ impl Fact {
 /// The content of a fact, or a part of a condition's evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Detail {
     /// The entity is in an abnormal state.
     Condition(Arc<Condition>),
@@ -107,7 +104,6 @@ pub enum Detail {
 /// The kind of log entries in which work was counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RequestSource {
     /// The request lines of an HTTP server, which logs every response.
     #[default]
@@ -120,7 +116,6 @@ pub enum RequestSource {
 /// The recent requests, or other units of work, in a service's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Requests {
     /// The number with a status below 400, without health checks.
     pub succeeded: u64,
@@ -142,7 +137,6 @@ pub struct Requests {
 /// The requests of each of the last seconds, and the routes that have failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RecentRequests {
     /// The first second of `counts`.
     pub start: Timestamp,
@@ -163,7 +157,6 @@ impl RecentRequests {
 /// A site and top-level path on which requests have failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FailedRoute {
     /// The number of its failures.
     pub failures: u32,
@@ -229,7 +222,6 @@ impl Requests {
 /// The place where errors were counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ErrorSource {
     /// A log that the process writes.
     #[default]
@@ -244,7 +236,6 @@ pub enum ErrorSource {
 /// Errors of one pattern.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LoggedErrors {
     /// The process that reports them.
     pub reporter: ProcessName,
@@ -275,7 +266,6 @@ pub struct LoggedErrors {
 /// A line of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Quote {
     /// The type of its source.
     pub source: ErrorSource,
@@ -288,7 +278,6 @@ pub struct Quote {
 /// A change of a package, file or deployment. It is related to a condition, and is not known to be its cause.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Change {
     /// When it happened.
     pub time: Timestamp,

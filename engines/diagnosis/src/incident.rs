@@ -42,7 +42,6 @@ const SUBJECT_LABEL: &str = "subject";
 /// Harm to a service. Its fact names the service, the start and the recovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Incident {
     /// Six letters that stay the same for its whole life.
     pub id: String,
@@ -57,7 +56,6 @@ pub struct Incident {
 /// A finding's part in an incident.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct IncidentFinding {
     /// The rule of its cause.
     pub rule: String,
@@ -117,7 +115,6 @@ impl From<&Condition> for ConditionId {
 
 /// The life of a finding, which is identified by the rule and key of its cause.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct TrackedFinding {
     /// The ID of its incident. Information has none.
     pub incident: Option<String>,

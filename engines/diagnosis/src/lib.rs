@@ -40,15 +40,3 @@ pub use report::{Diagnosis, Report, Step, diagnose};
 pub use series::{LineRate, Mark, Series};
 pub use text::{Text, Value, list};
 pub use trigger::{Tie, Trigger, TriggerKind};
-
-/// Builds a non-exhaustive struct from some of its fields, with defaults for the others.
-#[macro_export]
-macro_rules! build {
-    ($type:ty { $($field:ident $(: $value:expr)?),+ $(,)? }) => {{
-        let mut built = <$type>::default();
-        $(built.$field = $crate::build!(@value $field $($value)?);)+
-        built
-    }};
-    (@value $field:ident) => { $field };
-    (@value $field:ident $value:expr) => { $value };
-}

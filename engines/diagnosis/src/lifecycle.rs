@@ -26,7 +26,6 @@ const MAX_JOB_FAILURE_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Whether a workload is meant to end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Purpose {
     /// It is meant to keep running.
     Service,
@@ -41,7 +40,6 @@ pub enum Purpose {
 /// A workload's state according to its supervisor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RunState {
     /// It runs.
     Running,
@@ -66,7 +64,6 @@ pub enum RunState {
 /// The way in which a run ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RunResult {
     /// With a status that counts as success.
     Success,
@@ -83,7 +80,6 @@ pub enum RunResult {
 /// The state and the last run of a supervised workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Lifecycle {
     /// Whether it is meant to end.
     pub purpose: Purpose,
@@ -107,7 +103,6 @@ pub struct Lifecycle {
 
 /// The way in which a workload fails to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OutageKind {
     /// Its program could not be run.
     CannotStart,
@@ -129,7 +124,6 @@ pub enum OutageKind {
 
 /// The result of [`Lifecycle::outage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outage {
     /// The way in which it fails.
     pub kind: OutageKind,

@@ -15,7 +15,6 @@ pub const LISTENERS_AREA: &str = "listeners";
 /// An address as a program sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Endpoint {
     /// A TCP address, and the inode of the program's network namespace unless that is the host's.
     Tcp(SocketAddr, Option<u64>),
@@ -59,7 +58,6 @@ impl fmt::Display for Endpoint {
 /// The addresses of a host or of one of its network namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Address {
     /// The IP addresses.
     pub ips: Vec<IpAddr>,
@@ -72,7 +70,6 @@ pub struct Address {
 /// The evidence that an entity serves an endpoint, weakest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ListenerState {
     /// Its arguments or configuration name the endpoint.
     Configured,
@@ -86,7 +83,6 @@ pub enum ListenerState {
 /// An endpoint that an entity serves, served or should serve.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Listener {
     /// The bound address.
     pub endpoint: Endpoint,
@@ -102,7 +98,6 @@ pub struct Listener {
 /// The hosts that have recently connected to a local address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Clients {
     /// The address that they call.
     pub endpoint: Endpoint,
@@ -113,7 +108,6 @@ pub struct Clients {
 /// The way in which calls fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CallFailure {
     /// The connection is refused.
     Refused,
@@ -151,7 +145,6 @@ impl CallFailure {
 /// The calls of an entity to one endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Call {
     /// The caller.
     pub client: ProcessName,

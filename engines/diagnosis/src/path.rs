@@ -10,7 +10,6 @@ use crate::{Endpoint, Link, Series, Text, Trigger};
 /// The evidence that the requests in question use a hop, weakest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Usage {
     /// Its caller's configuration names it, or keeps an idle connection to it.
     Configured,
@@ -27,7 +26,6 @@ pub enum Usage {
 /// A service or address on the path of the work. A window with hops is ranked as an investigation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Hop {
     /// Its position, which is unique in its window. The entry has 0, and each hop comes after its caller.
     pub position: usize,
@@ -57,7 +55,6 @@ pub struct Hop {
 /// A type of harm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Harm {
     /// Slowness, hangs and timeouts.
     Delay,
@@ -70,7 +67,6 @@ pub enum Harm {
 /// The requests that a symptom is about. A server may hold unknown ones on purpose.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Affected {
     /// The typical ones of its service.
     Typical,
@@ -85,7 +81,6 @@ pub enum Affected {
 /// The harm that the callers of a path's entry suffer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Symptom {
     /// The type.
     pub harm: Harm,
@@ -147,7 +142,6 @@ impl Symptom {
 /// The evidence that a condition causes harm, weakest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Strength {
     /// It restates the harm or locates it: "answers 502", "takes 3 s". It is the headline only for lack of a cause.
     Symptom,
@@ -163,7 +157,6 @@ pub enum Strength {
 /// A check's statement about the condition that it has found. The ranking decides whether that explains the symptom.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Claim {
     /// The harm that the condition can explain.
     pub harm: Harm,

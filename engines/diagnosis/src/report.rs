@@ -11,7 +11,6 @@ use crate::{
 
 /// A condition's place in a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Step {
     /// The index of its window.
     pub window: usize,
@@ -71,7 +70,6 @@ impl Step {
 
 /// A root cause with everything that follows from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The root cause.
     pub cause: Step,
@@ -132,7 +130,6 @@ impl Diagnosis {
 
 /// The result of [`diagnose`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The diagnoses, worst first. In an investigation they are those of its path, the cause of its symptom first.
     pub diagnoses: Vec<Diagnosis>,

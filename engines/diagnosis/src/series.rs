@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Something that is known about a [`Series`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Mark {
     /// Its level or its wording reports an error.
     Error,
@@ -84,7 +83,6 @@ pub enum Mark {
 /// A number of lines in a span of time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LineRate {
     /// The number of lines.
     pub count: u64,
@@ -103,7 +101,6 @@ impl LineRate {
 /// The occurrences of one message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Series {
     /// The entry's own level.
     pub level: Option<Severity>,

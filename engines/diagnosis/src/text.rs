@@ -31,7 +31,6 @@ pub struct Text {
 /// A value in a [`Text`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Value {
     /// A name, a code or a quotation.
     Words(String),

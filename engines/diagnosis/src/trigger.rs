@@ -9,7 +9,6 @@ use crate::Link;
 /// The type of a [`Trigger`]. Of two that are tied to one fault, the later type is the likelier origin.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum TriggerKind {
     /// A changed file. Some action has changed it.
     File,
@@ -27,7 +26,6 @@ pub enum TriggerKind {
 /// An observation that ties a [`Trigger`] to an incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Tie {
     /// It took effect when the harm began.
     AtOnset,
@@ -55,7 +53,6 @@ pub enum Tie {
 /// Something that happened near the start of the harm. Without ties it is only related.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Trigger {
     /// The type.
     pub kind: TriggerKind,

@@ -11,7 +11,6 @@ const RECOVERY_FACTOR: usize = 5;
 
 /// The type of work, which decides how many failures a healthy service has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WorkKind {
     /// HTTP requests, of which only the server's errors count as failures.
     Requests,
@@ -49,7 +48,6 @@ impl WorkKind {
 
 /// The latest attempts at some work, from the failure with which its harm began.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Episode {
     /// Their positions, up to the last attempt.
     pub attempts: Range<usize>,

@@ -9,7 +9,6 @@ mod admin;
 mod applier;
 mod cluster;
 mod cluster_dir;
-mod compat;
 mod concurrency;
 mod disk;
 mod feed;
@@ -31,8 +30,6 @@ mod watch;
 pub use access::{Version, WriteResult};
 pub use cluster::{BoxFuture, Cluster, LockWait, MemberState, RemoteTransport, Route, Settings, StartError};
 pub use cluster_dir::{ClusterDirError, load_cluster_id};
-#[allow(deprecated)]
-pub use compat::*;
 pub use disk::{DataDisk, Disk, DiskError, Flusher, LogDisk, RecoveredState};
 pub use feed::Change;
 pub use identity::{AdmissionError, StoreIdentity, has_store, has_stores};

@@ -7,9 +7,6 @@ use qd_pipeline_model::Catalog;
 
 use crate::{Error, Options, Pipeline, Plan, TestResult, run_tests};
 
-#[allow(deprecated)]
-pub use crate::compat::{Drawing, refusals};
-
 /// Every component that is compiled in.
 pub fn full_catalog() -> Catalog {
     let mut all = Catalog::default();

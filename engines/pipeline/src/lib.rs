@@ -8,7 +8,6 @@
 
 mod buffer;
 mod checkpoint_lock;
-mod compat;
 #[cfg(feature = "components")]
 pub mod engine;
 mod error;
@@ -28,8 +27,6 @@ mod unit;
 mod unsupported;
 
 pub use buffer::BufferError;
-#[allow(deprecated)]
-pub use compat::{Common, Replayed, Tapped};
 pub use error::{Error, StopReport};
 pub use pipeline::{Changes, Options, Pipeline, Tap};
 pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};

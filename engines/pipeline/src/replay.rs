@@ -19,7 +19,6 @@ pub struct ReplayStats {
 
 /// The result of a replay, with the letters that needed no delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct ReplayReport {
     /// The events that were delivered or rejected.
     pub stats: ReplayStats,

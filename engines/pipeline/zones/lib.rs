@@ -58,7 +58,6 @@ impl Tz {
 
 /// The error for a name that is not in the tz database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ParseError;
 
 impl fmt::Display for ParseError {

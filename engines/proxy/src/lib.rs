@@ -16,7 +16,6 @@
 //! Log calls name their `target`, so that users' log filters do not depend on these folders.
 
 mod accept;
-mod compat;
 mod manage;
 mod net;
 mod observe;
@@ -28,8 +27,6 @@ mod upstream;
 pub mod workers;
 
 pub use accept::listener::BindError;
-#[allow(deprecated)]
-pub use compat::{AnswerEdit, Ended, Figures, Going, Held, Spoken, Unserved};
 pub use manage::admin::LogLevel;
 pub use manage::caches::{CacheCommand, CacheError, CacheView, Purge};
 pub use manage::engine::ProxyEngine;

@@ -37,7 +37,7 @@ pub(crate) fn file(kind: Generate, name: &str) -> String {
 
 /// Returns the one-line version. Programs that run `rg` parse its prefix.
 pub(crate) fn version() -> String {
-    format!("ripgrep {RIPGREP_VERSION} (Quarterdeck {})", qd_version::version!())
+    format!("ripgrep {RIPGREP_VERSION} (Quarterdeck {})", env!("CARGO_PKG_VERSION"))
 }
 
 fn version_long() -> String {

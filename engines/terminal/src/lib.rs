@@ -6,7 +6,6 @@
 //! the design of checkpoints and the holder.
 
 mod codec;
-mod compat;
 mod error;
 mod event;
 pub mod fuzz;
@@ -19,8 +18,6 @@ mod scrollback;
 mod store;
 mod vt;
 
-#[allow(deprecated)]
-pub use crate::compat::{Adopted, Greeting, Keep, Kept, Look, More, MouseWant, Restored, Turn, Was, Words};
 pub use error::{RestoreError, SearchError, TerminalError};
 pub use event::{Modes, MouseEncoding, MouseTracking, Palette, Progress, Rgb, Scheme, VtEvent};
 pub use holder::{

@@ -40,12 +40,11 @@ const OWN_VARIABLES: [(&str, &str); 4] = [
     ("TERM", "xterm-256color"),
     ("COLORTERM", "truecolor"),
     ("TERM_PROGRAM", "quarterdeck"),
-    ("TERM_PROGRAM_VERSION", qd_version::version!()),
+    ("TERM_PROGRAM_VERSION", env!("CARGO_PKG_VERSION")),
 ];
 
 /// The files of a [`SpawnSpec`], from [`SpawnSpec::resolve`]. Starting a program with them waits for no mount.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ResolvedProgram {
     // Unlike a `PathBuf`, an `OsString` can be serialized if it is not UTF-8.
     pub(crate) cwd: OsString,

@@ -13,7 +13,6 @@
 #![cfg(target_arch = "x86_64")]
 
 mod assemble;
-mod compat;
 mod console;
 mod cpu;
 mod drive;
@@ -48,6 +47,3 @@ pub use vcpu::StopReason;
 pub use qd_vm_boot as boot;
 pub use qd_vm_devices as devices;
 pub use qd_vm_model as model;
-
-#[allow(deprecated)]
-pub use compat::{End, Missing, Read};

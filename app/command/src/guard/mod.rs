@@ -12,7 +12,6 @@ use crate::Failure;
 
 /// The effect of `--redact` on a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Output {
     /// Its output is redacted.
     Redacted,
@@ -26,7 +25,6 @@ pub enum Output {
 
 /// The classification of some subcommands of one parent. An argument is named by its long flag, or else by its ID.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Rule {
     /// The parent's words without `qd`.
     pub parent: &'static str,

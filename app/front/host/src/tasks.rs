@@ -282,11 +282,12 @@ mod tests {
     #[test]
     fn only_a_unit_of_the_system_can_be_restarted() {
         let restart = |cgroup: &str| {
-            let unit = qd_host_model::with_fields!(Unit {
+            let unit = Unit {
                 name: "-shop.service".to_owned(),
                 active_state: Some("active".to_owned()),
-                cgroup: Some(cgroup.into())
-            });
+                cgroup: Some(cgroup.into()),
+                ..Unit::default()
+            };
             unit_tasks("-shop", &unit)
                 .into_iter()
                 .find_map(|task| match task.effect {

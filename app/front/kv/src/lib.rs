@@ -14,13 +14,14 @@ mod secrets;
 mod verdict;
 
 use qd_command::Commands;
-use qd_pane::Front;
+use qd_pane::{Front, RecordFields};
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::KvCommands>(),
+        &RecordFields::new(qd_kv_view::schema),
         &client::STORE_CLIENT,
         &redis::WORKER,
         &local_etcd::WORKER,

@@ -118,7 +118,7 @@ async fn report_progress(context: &RequestContext<RoleServer>, step: watch::Rece
 impl ServerHandler for Server {
     fn get_info(&self) -> ServerConfig {
         ServerConfig::new(ServerCapabilities::builder().enable_tools().build())
-            .with_server_info(Implementation::new("quarterdeck", qd_version::version!()))
+            .with_server_info(Implementation::new("quarterdeck", env!("CARGO_PKG_VERSION")))
             .with_instructions(INSTRUCTIONS)
     }
 

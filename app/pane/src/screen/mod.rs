@@ -88,7 +88,6 @@ pub fn event(e: VtEvent) -> Option<PaneEvent> {
 
 /// The state of a screen's program. One that has exited has no cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ProgramState {
     /// It runs.
     Running,

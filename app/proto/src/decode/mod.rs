@@ -10,9 +10,6 @@ use qd_tty::{InputEvent, Key, KeyEvent, Mods, MouseButton};
 
 use self::keys::Csi;
 
-#[allow(deprecated)]
-pub use crate::compat::Decoded;
-
 /// One item decoded from the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DecodedInput {

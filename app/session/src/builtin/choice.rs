@@ -30,7 +30,6 @@ const FIRST_SCAN_WAIT: Duration = Duration::from_secs(3);
 type Context = qd_kit::Context<ChoiceView>;
 
 /// A list of the things that a pane can be used on. It connects to none of them.
-#[non_exhaustive]
 pub struct ChoicePane {
     /// The pane that draws the list.
     pub pane: Box<dyn Pane>,

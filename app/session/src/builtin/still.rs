@@ -27,13 +27,6 @@ fn bounded(cols: u16, rows: u16) -> Size {
 }
 
 impl RecordedScreen {
-    /// Calls [`Self::from_message`].
-    #[deprecated(note = "renamed to `from_message`")]
-    #[must_use]
-    pub fn saying(message: &str) -> Self {
-        Self::from_message(message)
-    }
-
     /// Creates one that shows a message.
     #[must_use]
     pub fn from_message(message: &str) -> Self {

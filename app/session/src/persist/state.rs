@@ -245,7 +245,7 @@ pub(crate) fn report_takeover(was: &InheritedState, count: usize, records: &Reco
         Some((None, code)) => format!("with status {}", code.unwrap_or(0)),
         None => "with an unknown status".to_owned(),
     };
-    let build = qd_version::version!();
+    let build = env!("CARGO_PKG_VERSION");
     let text = format!("qd {build} took the session over; the previous server ended {how}");
     records.announce("resumed", &text);
     if let Some(exe) = &was.refused {

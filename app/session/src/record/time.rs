@@ -352,7 +352,7 @@ impl Records {
         chrome: &mut Chrome,
         prepare: impl FnOnce(&mut Timeline),
     ) -> Result<()> {
-        let mut timeline = Timeline::open(self.recording()?, redraw)?.with_time_cursor(self.cursor.clone());
+        let mut timeline = Timeline::open(self.recording()?, self.cursor.clone(), redraw)?;
         timeline.set_filter(filter).map_err(|e| e.render(filter))?;
         if chrome.top_as::<Timeline>().is_some() {
             chrome.pop();

@@ -333,7 +333,7 @@ impl Session {
             self.start_background_plugins();
         }
         if is_new {
-            let (build, name) = (qd_version::version!(), self.settings.name());
+            let (build, name) = (env!("CARGO_PKG_VERSION"), self.settings.name());
             let text = format!("qd {build} started the session {name}");
             self.records.announce("started", &text);
         }

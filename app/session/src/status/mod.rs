@@ -25,7 +25,7 @@ pub(crate) fn info(model: &Model, panes: &Panes, clients: &Clients, settings: &S
         clients: count(clients.attached_count()),
         tabs: count(model.tabs().len()),
         panes: count(panes.count(model)),
-        build: qd_version::version!().to_owned(),
+        build: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
 

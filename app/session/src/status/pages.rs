@@ -59,7 +59,7 @@ pub(crate) fn page(
             tabs.iter_mut()
                 .for_each(|tab| tab["name"] = tab_name(&tab["id"], model).into());
             json!({
-                "name": settings.name(), "version": qd_version::version!(), "pid": std::process::id(),
+                "name": settings.name(), "version": env!("CARGO_PKG_VERSION"), "pid": std::process::id(),
                 "created": settings.created().as_secs(), "uptime_seconds": settings.uptime().as_secs(),
                 "cpu_seconds": cpu, "resident_bytes": rss, "panes": panes.iter().len(),
                 "tabs": tabs, "clients": parse(list_clients(Format::Json, model, clients)),

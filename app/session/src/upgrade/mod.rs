@@ -174,7 +174,7 @@ impl Upgrade {
         let is_forced = force.is_some();
         match force.unwrap_or(request) {
             Control::Who => {
-                let (pid, build) = (std::process::id(), qd_version::version!());
+                let (pid, build) = (std::process::id(), env!("CARGO_PKG_VERSION"));
                 let refused = if self.was_refused { " refused" } else { "" };
                 format!("ok {pid} {} {build}{refused}", qd_proto::protocol())
             }

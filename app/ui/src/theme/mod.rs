@@ -8,8 +8,6 @@ mod role;
 use qd_frame::ColorDepth;
 use qd_tty::Color;
 
-#[allow(deprecated)]
-pub use crate::compat::Look;
 pub use color::{contrast_ratio, nearest_indexed, rgb_of};
 use file::{ColorName, MaxDepth, RoleStyle, Roles, ThemeFile};
 pub use resolved::{Glyphs, Marks, ResolvedTheme, to_rat};

@@ -9,7 +9,6 @@ use crate::{StoredFlow, paths::PathStats};
 
 /// The item of a row in Live, Errors or Paths.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum FlowItem {
     /// A row of Live or Errors.
     Flow(Arc<StoredFlow>),

@@ -26,7 +26,6 @@ type ListRunning = Arc<dyn Fn() -> Vec<StoredFlow> + Send + Sync>;
 
 /// The totals of a [`FlowStore`].
 #[derive(Debug, Default, Clone, Copy)]
-#[non_exhaustive]
 pub struct FlowCounts {
     /// The proxy's requests, including missed ones.
     pub requests: u64,

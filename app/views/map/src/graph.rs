@@ -6,7 +6,6 @@ use qd_ui::Role;
 
 /// The state of a node, in ascending order of urgency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Health {
     /// Too little is known for a verdict.
     #[default]
@@ -51,7 +50,6 @@ impl Health {
 
 /// A service, a group of clients or an address. A metric that is `None` is unknown, and is not drawn.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Node {
     /// The key by which edges and the selection refer to it.
     pub id: String,
@@ -88,7 +86,6 @@ impl Node {
 
 /// The calls from one node to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Edge {
     /// The ID of the client.
     pub caller: String,
@@ -113,7 +110,6 @@ impl Edge {
 
 /// The verdict above a map.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Headline {
     /// Its mark and colour.
     pub health: Health,
@@ -133,7 +129,6 @@ impl Headline {
 
 /// Nodes and their calls. Only the centre, what leads to it and what it leads to are drawn.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Graph {
     /// The ID of the node that the map is about.
     pub centre: String,

@@ -25,7 +25,6 @@ const MAX_SPARE_ROWS: u16 = 2;
 
 /// A movement of the selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Direction {
     /// Towards the callers.
     Left,

@@ -17,7 +17,6 @@ static LATEST: Mutex<BTreeMap<Entity, (Instant, Arc<Measurement>)>> = Mutex::new
 
 /// One service's requests in the last seconds. `None` is unknown.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Measurement {
     /// Where they were counted, such as `probe`.
     pub source: &'static str,

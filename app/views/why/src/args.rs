@@ -1,7 +1,6 @@
 //! Turns what the user typed into a question.
 
 use qd_command::{Failure, guard, time::TimeArgs};
-use qd_host_model::with_fields;
 use qd_why::{Question, Target, TargetError};
 
 /// The flags of an investigation.
@@ -34,13 +33,14 @@ impl QuestionArgs {
                 ));
             }
         }
-        Ok(with_fields!(Question {
+        Ok(Question {
             target,
             since: range.since,
             until: range.until,
             is_passive: self.passive || guard::is_read_only(),
-            requests: self.requests
-        }))
+            requests: self.requests,
+            ..Question::default()
+        })
     }
 }
 

@@ -3,8 +3,8 @@
 //! [`inlet::Inlet`]. Publishing never blocks: every reader has a bounded queue that counts what it drops.
 
 pub mod alert;
-mod compat;
 mod discovery;
+mod fields;
 pub mod pipe;
 mod source;
 
@@ -13,15 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use qd_core::filter::FieldType;
 use qd_core::inlet;
 use qd_core::{
-    Clock, Filter, Handle, Hub, Mono, Overflow, Record, RecordBuilder, Schema, Severity, SourceId, TimeContext, Wake,
+    Clock, Filter, Handle, Hub, Mono, Overflow, Record, RecordBuilder, Severity, SourceId, TimeContext, Wake,
 };
 use qd_recorder::Recorder;
 
 use crate::alert::Alert;
-pub use crate::compat::{Inlet, schema};
+pub use crate::fields::{register_fields, schema};
 pub use crate::source::admits_source;
 
 /// Capacity of each reader's queue, in records.
@@ -80,28 +79,6 @@ pub fn filter(settings: &Settings, name: &'static str, now: &TimeContext) -> Res
     let text = settings.get(name).map_or("", String::as_str);
     let made = compile_filter(text, now);
     made.map_err(|all| invalid(name, all.iter().map(|d| d.render(text)).collect::<Vec<_>>().join("\n")))
-}
-
-/// Returns the fields of the session's own records, and of engines that declare none.
-fn session_fields() -> Schema {
-    Schema::records()
-        .with("event", FieldType::Keyword, "event type")
-        .with("key", FieldType::Keyword, "the key that changed")
-        .with("value", FieldType::Text, "the key's new value")
-        .with("vm", FieldType::Keyword, "VM name")
-        .with("stream", FieldType::Keyword, "VM console output or lifecycle events")
-        .with("log.file", FieldType::Keyword, "the log file that contains the line")
-        .with("exit", FieldType::Number, "the exit status of a command")
-        .with("alert", FieldType::Keyword, "the alert that fired or was resolved")
-}
-
-/// Merges schemas into an open one. The first declaration of a field wins.
-fn merge_fields(schemas: &[Schema]) -> Schema {
-    let fields = schemas.iter().flat_map(Schema::fields);
-    fields.fold(Schema::empty().open(), |all, field| match all.get(&field.name) {
-        Some(_) => all,
-        None => all.with(field.name.clone(), field.kind, field.doc.clone()),
-    })
 }
 
 fn is_service_event(record: &Record) -> bool {

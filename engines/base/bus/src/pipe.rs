@@ -404,7 +404,7 @@ mod tests {
         assert!(away.trouble.unwrap().contains("pipeline or store `p` not found"));
 
         let got = (bus.channels)("p.in").subscribe(QUEUE_CAPACITY, Overflow::DropNewest);
-        bus.set_inlet("p", Some(crate::Inlet::Pipeline));
+        bus.register_inlet("p", Arc::new(qd_core::inlet::ChannelInlet));
         tokio::time::sleep(RETRY_DELAY * 2).await;
         let back = pipe.counters();
         assert_eq!(

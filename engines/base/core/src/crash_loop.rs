@@ -9,7 +9,6 @@ const MAX_WINDOW: Duration = Duration::from_secs(600);
 
 /// The evidence that a running container is unstable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Instability {
     /// Its first restart was recent.
     Restarted,

@@ -34,7 +34,6 @@ pub const LOGIN_RETRY: Retry = Retry::After(Duration::from_secs(30));
 
 /// The state of a followed log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FollowState {
     /// The first attempt has no result yet.
     #[default]
@@ -106,7 +105,6 @@ impl FollowStatus {
 
 /// The end of one successful [`LogSource::read`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadEnd {
     /// The stream ended, but the log may continue.
     Closed,

@@ -81,14 +81,6 @@ pub trait Inlet: Any + Send + Sync + fmt::Debug {
     /// Returns the operations that it supports.
     fn kind(&self) -> InletKind;
 
-    /// Returns the filter fields of the engine's records. They apply even while no such engine runs.
-    fn fields() -> Schema
-    where
-        Self: Sized,
-    {
-        Schema::records()
-    }
-
     /// Writes a key, replacing any value.
     fn put(&self, _key: Vec<u8>, _value: Vec<u8>) -> InletFuture<'_, ()> {
         unsupported()

@@ -4,8 +4,6 @@
 //! time slice, which takes milliseconds regardless of priorities. So while the user is typing, long-running work yields
 //! every 50 µs. Otherwise, and in a process without a session, the check costs one atomic load.
 
-#[allow(deprecated)]
-pub use crate::compat::{give_way, giving_way};
 use std::cell::Cell;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -6,7 +6,6 @@
 
 mod blocking_poll;
 pub mod clock;
-mod compat;
 pub mod crash_loop;
 pub mod filter;
 pub mod follow;
@@ -23,8 +22,6 @@ pub mod time;
 pub mod typed;
 pub mod units;
 
-#[allow(deprecated)]
-pub use crate::compat::{Now, Published, When};
 pub use blocking_poll::BlockingPoll;
 pub use clock::{Clock, Cursor, Instant, RealClock, TimeCursor, VirtualClock};
 pub use filter::{Fields, Filter, Schema};

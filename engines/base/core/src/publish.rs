@@ -3,8 +3,6 @@
 //! An engine or the session writes a [`WatchCell`], and panes read it while drawing. Neither side waits for the other.
 //! Tasks subscribe to changes with a tokio watch, and `epoll` threads with a [`Wake`] callback.
 
-#[allow(deprecated)]
-pub use crate::compat::Published;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

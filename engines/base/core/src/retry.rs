@@ -20,7 +20,6 @@ const MAX_DEFERRED: Duration = Duration::from_secs(60);
 
 /// The growth of the delay from one failure to the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Growth {
     /// Each delay is this multiple of the previous one.
     Factor(u32),
@@ -30,7 +29,6 @@ pub enum Growth {
 
 /// The random part of a delay, which keeps clients that failed together from retrying together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Jitter {
     /// Exactly the delay.
     None,
@@ -56,7 +54,6 @@ impl Jitter {
 
 /// The decision about a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Retry {
     /// The failure is permanent, or the request is not safe to repeat.
     Never,

@@ -2,8 +2,6 @@
 //!
 //! This module never reads a clock. The caller supplies the current time and the time zone.
 
-#[allow(deprecated)]
-pub use crate::compat::{Now, When};
 use std::fmt;
 use std::time::Duration;
 

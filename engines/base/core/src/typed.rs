@@ -15,7 +15,6 @@ const MAX_QUANTITY_BYTES: usize = 48;
 
 /// The meaning of a field's bare numbers, known from its name or its log's format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unit {
     /// Multiples of this many nanoseconds.
     Time(u64),
@@ -40,7 +39,6 @@ impl Unit {
 
 /// A value that can be measured.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub enum Quantity {
     /// A number without a known unit.
     Number(Number),

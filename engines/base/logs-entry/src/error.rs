@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 /// An error from opening, reading or querying logs.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file could not be opened or read.
     #[error("cannot read {path}: {error}")]

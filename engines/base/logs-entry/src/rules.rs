@@ -11,7 +11,6 @@ use crate::{DateOrder, Error, Format, Result, Scanner};
 
 /// The user's formats and rules.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ParserConfig {
     /// The formats, which are tried before the built-in ones.
     pub formats: Vec<Format>,

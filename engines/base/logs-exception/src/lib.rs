@@ -29,7 +29,6 @@ const UNTYPED: &str = "error";
 
 /// The language whose runtime printed a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Language {
     /// Python.
     Python,
@@ -68,7 +67,6 @@ impl Language {
 
 /// A frame of a stack trace. It is displayed as `charge (shop.py:9)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame {
     /// The language.
     pub language: Language,
@@ -82,7 +80,6 @@ pub struct Frame {
 
 /// One exception of a chain. It is displayed as `TYPE: MESSAGE`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Throwable {
     /// The type, such as `java.io.IOException`. Go and Rust have `panic`, and an error without a type has `error`.
     pub kind: String,

@@ -12,7 +12,6 @@ use std::{
 
 /// The `fsync` calls of a replacement, which decide what a power failure can do to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fsync {
     /// None, so the file may be left empty. For caches, frequent writes and callers that sync on their own.
     Skip,

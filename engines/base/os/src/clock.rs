@@ -25,7 +25,6 @@ const MAX_PROMPT_DELAY: Duration = Duration::from_secs(60);
 
 /// The wall clock and the time since boot at one instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClockReading {
     /// The kernel's ID of the boot, or zero if it is unknown.
     pub boot_id: u128,
@@ -66,7 +65,6 @@ impl ClockReading {
 
 /// A jump of the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClockStep {
     /// The distance.
     pub size: Duration,

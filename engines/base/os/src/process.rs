@@ -9,7 +9,6 @@ const FIELD_COUNT: usize = Field::StackStart as usize - FIRST_FIELD + 1;
 
 /// A numeric field of a `stat` file, numbered as in `proc_pid_stat(5)`. Times are in hundredths of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Field {
     /// The parent's ID, or 0 for the first process of a PID namespace.
     Parent = 4,

@@ -144,7 +144,6 @@ pub fn data_end(file: &File, length: u64) -> io::Result<u64> {
 
 /// The text in a range of a file, from [`read_lines`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Excerpt {
     /// The lines. The last one may be unfinished.
     pub text: Vec<u8>,

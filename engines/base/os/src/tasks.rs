@@ -14,7 +14,6 @@ const ENOUGH: u64 = 24;
 
 /// A limit on tasks that is nearly reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TaskShortage {
     /// The number of processes and threads that can still start.
     pub spare: u64,

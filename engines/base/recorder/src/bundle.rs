@@ -2,8 +2,6 @@
 //!
 //! A bundle has the format of a recording, so [`Reader`] opens it. It is written to a temporary file and then renamed.
 
-#[allow(deprecated)]
-pub use crate::compat::Extra;
 use std::path::Path;
 use std::time::Duration;
 
@@ -178,7 +176,7 @@ impl Builder<'_> {
         for (name, value) in extra.about {
             self.put_about(name, value)?;
         }
-        self.put_about("version", qd_version::version!())?;
+        self.put_about("version", env!("CARGO_PKG_VERSION"))?;
         for (name, file) in [("host", "hostname"), ("kernel", "osrelease")] {
             let value = std::fs::read_to_string(format!("/proc/sys/kernel/{file}")).unwrap_or_default();
             self.put_about(name, value.trim())?;

@@ -10,7 +10,6 @@
 
 mod batch;
 pub mod bundle;
-mod compat;
 mod expiry;
 pub mod export;
 pub mod files;
@@ -34,8 +33,6 @@ mod trigram_index;
 mod words;
 mod write;
 
-#[allow(deprecated)]
-pub use crate::compat::{Moment, Piece, Tally, Wants, picture_header, picture_size, place};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 

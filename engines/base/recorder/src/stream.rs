@@ -45,7 +45,6 @@ pub struct StreamFormat {
 
 /// A stored keyframe with the entries after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamSegment {
     /// The time of the keyframe.
     pub first: Timestamp,

@@ -8,7 +8,6 @@ static IS_SESSION: AtomicBool = AtomicBool::new(false);
 
 /// The capability that would permit a denied operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Capability {
     /// Opening other users' files and sockets.
     DacOverride,

@@ -26,7 +26,6 @@ pub(crate) static OPENED: Mutex<BTreeMap<PathBuf, (Identity, Instant)>> = Mutex:
 
 /// The metadata of a file or directory.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FileInfo {
     /// Whether it is a regular file.
     pub is_file: bool,

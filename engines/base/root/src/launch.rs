@@ -48,7 +48,6 @@ pub fn executable() -> PathBuf {
 
 /// The progress of a [`Launch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LaunchState {
     /// The helper has not started yet, as while sudo prompts.
     Waiting,

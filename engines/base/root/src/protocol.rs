@@ -44,7 +44,6 @@ pub(crate) enum Request {
 
 /// A hidden command of `qd` that serves one pane on its standard input and output. It takes no arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Worker {
     /// Lists and controls the machine's guests, and relays their consoles.
     Guests,
@@ -71,7 +70,6 @@ impl Worker {
 
 /// A request that the host engine serves inside the helper. A process is named by its ID and its start ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum HostRequest {
     /// Streams samples with their findings.
     Watch {
@@ -90,7 +88,6 @@ pub enum HostRequest {
 
 /// A request to follow the journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JournalRequest {
     /// The unit, or an empty text for all.
     pub unit: String,
@@ -215,7 +212,6 @@ impl ProbeRequest {
 
 /// A container daemon of the system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Daemon {
     /// Docker.
     Docker,

@@ -6,7 +6,6 @@ use std::fmt;
 
 /// The way in which a service was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ServiceKind {
     /// A systemd unit.
     Unit,
@@ -32,7 +31,6 @@ impl ServiceKind {
 
 /// A service and its logs. It is displayed as its qualified name, such as `unit/nginx`.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Service {
     /// The way in which it was found.
     pub kind: ServiceKind,
@@ -70,7 +68,6 @@ impl fmt::Display for Service {
 
 /// The result of a search for services.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ServiceCatalog {
     /// The services, in no order.
     pub services: Vec<Service>,

@@ -66,7 +66,6 @@ pub fn is_noise(line: &str) -> bool {
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Purpose {
     /// The user works on the host, with the agent and ports that the configuration forwards.
     Login,

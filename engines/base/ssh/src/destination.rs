@@ -9,7 +9,6 @@ const SHELL_CHARACTERS: &str = "'\"`$;&<>|(){}[]*?!#,/^";
 
 /// The target of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Destination {
     user: Option<String>,
     host: String,

@@ -14,7 +14,6 @@ use crate::{Error, sharing::hex, symbols};
 const COMPRESSION: Compression = Compression::new(3);
 
 /// The contents of an executable, without its symbols.
-#[non_exhaustive]
 pub struct Executable {
     /// The file's bytes.
     pub bytes: Vec<u8>,

@@ -21,7 +21,6 @@ pub use url::{SCHEME, Url, has_wildcard, quote_glob};
 
 /// An invalid name of a host, or an unusable executable.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A host, a range or a pattern cannot be used.
     #[error("invalid host `{}`: {reason}", qd_os::text::escape_line(text))]

@@ -9,7 +9,6 @@ pub const SCHEME: &str = "ssh://";
 
 /// The parts of `ssh://HOSTS/PATH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Url<'a> {
     /// `[user@]host[:port]`, which may have ranges and patterns.
     pub hosts: &'a str,

@@ -4,7 +4,6 @@
 //! [`ConfigError`] with a span and the closest valid key. [`Spanned`] keeps a value's span for later validation, and
 //! [`Files::render`] prints an error with its source line. Schemas belong to the callers.
 
-mod compat;
 mod de;
 mod dump;
 mod error;

@@ -34,7 +34,6 @@ pub(crate) type ContainerMap = HashMap<String, Arc<Container>>;
 
 /// A change of a container's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operation {
     /// Starts it.
     Start,
@@ -241,7 +240,6 @@ impl Client {
 
 /// The containers of a [`ClientSet`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Listing {
     /// The containers, ordered by name.
     pub rows: Vec<ContainerRow>,
@@ -263,7 +261,6 @@ pub(crate) fn sort_rows(rows: &mut Vec<ContainerRow>) {
 }
 
 /// Clients of all selected endpoints.
-#[non_exhaustive]
 pub struct ClientSet {
     pub(crate) clients: Vec<Client>,
     /// The errors of endpoints that are unreachable.

@@ -8,7 +8,6 @@ use crate::{Error, SshAddress, cri};
 
 /// A source of containers. Its text form holds everything that another process needs to connect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Endpoint {
     /// The store of `qd container run`: `local` or `local://DIR`.
     Local(PathBuf),

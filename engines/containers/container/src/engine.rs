@@ -25,7 +25,6 @@ const SAMPLE_LEASE: Duration = Duration::from_secs(6);
 
 /// The containers of all endpoints.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// The containers, ordered by name.
     pub rows: Vec<ContainerRow>,
@@ -41,7 +40,6 @@ pub struct Snapshot {
 
 /// A request to the [`ContainerEngine`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Command {
     /// Samples the usage of the containers with these IDs, and of no others. It ends after 6 s unless it is repeated.
     Sample(HashSet<String>),
@@ -53,7 +51,6 @@ pub enum Command {
 
 /// The response to a [`Command`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Reply {
     /// The name and the error of each container for which the command failed.
     Done(Vec<(String, Error)>),

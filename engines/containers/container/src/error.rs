@@ -6,7 +6,6 @@ use bollard::errors::Error as BollardError;
 
 /// An error of an endpoint or a container.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A setting or an argument cannot be used.
     #[error("{0}")]

@@ -9,7 +9,6 @@ use crate::model::{items, parse_time, strings};
 
 /// A health check, with secrets redacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HealthCheck {
     /// The command, as a shell would take it.
     pub command: String,
@@ -21,7 +20,6 @@ pub struct HealthCheck {
 
 /// One failed run of a [`HealthCheck`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailedCheck {
     /// The time at which it ended.
     pub time: Option<Timestamp>,

@@ -25,7 +25,6 @@ const LABELLED_VOLUMES_VERSION: u32 = 42;
 
 /// The disk use of one kind of data in one daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskUsage {
     /// `images`, `containers`, `volumes` or `build cache`.
     pub kind: &'static str,
@@ -56,7 +55,6 @@ impl DiskUsage {
 
 /// The resources of several daemons.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The resources, ordered by kind and name.
     pub resources: Vec<Resource>,

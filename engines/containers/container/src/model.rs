@@ -29,7 +29,6 @@ const USAGE_FIELDS: [&str; 5] = ["cpu", "memory", "net", "disk", "pids"];
 
 /// A container's settings and state, with secrets redacted. `None` is unknown or not applicable.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Container {
     /// The full ID.
     pub id: String,
@@ -330,7 +329,6 @@ impl Container {
 
 /// A container with its resource usage, as a table lists it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ContainerRow {
     /// The container.
     pub container: Arc<Container>,

@@ -17,7 +17,6 @@ use crate::{
 
 /// The resources that a prune may remove.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PruneScope {
     /// The kinds.
     pub kinds: Vec<ResourceKind>,

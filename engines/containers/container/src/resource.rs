@@ -23,7 +23,6 @@ pub(crate) const STATUSES: [&str; 8] = [
 
 /// The kind of a [`Resource`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ResourceKind {
     /// A container, for its disk use and its removal.
     Container,
@@ -50,7 +49,6 @@ impl ResourceKind {
 
 /// Something that a daemon stores. `None` is unknown or not applicable.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Resource {
     /// The kind.
     pub kind: ResourceKind,

@@ -9,7 +9,6 @@ use crate::model::{entries, items, parse_time};
 
 /// The resource usage of a container. `None` is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Usage {
     /// Percent of one CPU, since the previous sample.
     pub cpu: Option<f64>,

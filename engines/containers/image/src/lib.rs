@@ -32,7 +32,6 @@ pub use user::User;
 
 /// A failed operation. Its message is complete, and may quote text from an image or a registry.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A malformed image reference.
     #[error("invalid image reference `{reference}`: {reason}")]

@@ -121,7 +121,7 @@ impl Registry {
             .redirect(Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
-            .user_agent(concat!("quarterdeck/", qd_version::version!()));
+            .user_agent(concat!("quarterdeck/", env!("CARGO_PKG_VERSION")));
         let scheme = if transport == Transport::Http { "http" } else { "https" };
         let host = match remote.host.as_str() {
             "docker.io" => "index.docker.io",

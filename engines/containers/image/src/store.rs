@@ -23,7 +23,6 @@ use crate::{
 
 /// A stored image under one of its names.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ImageSummary {
     /// The canonical reference.
     pub name: String,

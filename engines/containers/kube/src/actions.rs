@@ -90,7 +90,6 @@ pub enum Tool {
 
 /// An operation on an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operation {
     /// Returns [`Reply::Description`].
     Describe,
@@ -148,7 +147,6 @@ impl Operation {
 
 /// The result of a command.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Reply {
     /// The command was carried out.
     Done,

@@ -9,7 +9,6 @@ use crate::discovery::{array, text};
 
 /// The effect of disruption budgets on the eviction of a pod, before a drain starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BudgetCheck {
     /// No budget delays it.
     Allowed,

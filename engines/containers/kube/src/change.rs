@@ -12,7 +12,6 @@ use crate::{
 
 /// A change of one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// `kubectl scale` to this number of replicas.
     Scale(u32),
@@ -30,7 +29,6 @@ pub enum Change {
 
 /// A change that has been checked against its object and has not been made.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChangePlan {
     /// The change.
     pub change: Change,

@@ -26,7 +26,6 @@ const ROUTINE_FINALIZERS: [&str; 3] = [
 
 /// A deletion to confirm.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct DeletionPlan {
     /// The objects.
     pub objects: Vec<ObjectRef>,

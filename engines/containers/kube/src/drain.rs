@@ -22,7 +22,6 @@ const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// The state of a pod in a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EvictionState {
     /// It stays on the node, for this reason.
     Skipped(&'static str),
@@ -40,7 +39,6 @@ pub enum EvictionState {
 
 /// A pod on a node that is drained.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DrainedPod {
     /// Its namespace.
     pub namespace: String,

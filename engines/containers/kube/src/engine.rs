@@ -180,7 +180,6 @@ pub struct Snapshot {
 
 /// A command of a [`KubeEngine`]. Its effect on the snapshot is published before its reply.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Command {
     /// Shows other objects of the same context.
     Show(Target),

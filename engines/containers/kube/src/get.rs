@@ -18,7 +18,6 @@ const CATEGORIES: [&str; 2] = ["all", "api-extensions"];
 
 /// The objects that the arguments of `kubectl get` select.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// Each type as typed, with the name of one object or else for all of them.
     items: Vec<(String, Option<String>)>,
@@ -117,7 +116,6 @@ impl Selection {
 
 /// The objects of a [`Selection`].
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Listing {
     /// The tables, in the order of the arguments. Objects that were selected by name keep that order too.
     pub tables: Vec<Table>,
@@ -216,7 +214,6 @@ pub fn fetch_usage<'a>(client: &'a Client, selection: &'a Selection) -> BoxFutur
 
 /// A whole object.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Manifest {
     /// Its identity.
     pub object: ObjectRef,
@@ -250,7 +247,6 @@ impl Manifest {
 
 /// The whole objects of a [`Selection`].
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Manifests {
     /// The objects, in the order of the arguments.
     pub items: Vec<Manifest>,

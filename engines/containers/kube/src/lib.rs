@@ -55,7 +55,6 @@ pub use yaml::to_yaml;
 
 /// A failure to show a kind or to act on an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The kubeconfig is unusable, or a request failed.
     #[error(transparent)]

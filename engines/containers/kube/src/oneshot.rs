@@ -37,7 +37,6 @@ impl ObjectRef {
 
 /// The progress of a rollout, by the rules of `kubectl rollout status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RolloutState {
     /// It is unfinished, for this reason.
     Waiting(String),

@@ -24,7 +24,6 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RecoveryOutcome {
     /// The new pods have stayed ready, and no finding concerns the workload.
     Recovered,
@@ -48,7 +47,6 @@ impl RecoveryOutcome {
 
 /// A report on a restarted workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Recovery {
     /// The result.
     pub outcome: RecoveryOutcome,

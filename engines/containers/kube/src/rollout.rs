@@ -25,7 +25,6 @@ const KEPT_ANNOTATIONS: [&str; 6] = [
 
 /// One revision of a workload.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Revision {
     /// Its number. A rollback gives a revision the next free one.
     pub number: u64,

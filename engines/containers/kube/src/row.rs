@@ -11,7 +11,6 @@ use crate::{
 
 /// How well an object is doing, judged by its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum RowHealth {
     /// No cell shows a problem.
     Ok,

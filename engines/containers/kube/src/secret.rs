@@ -9,7 +9,6 @@ use crate::{Error, ObjectRef, discovery::text};
 
 /// One key of a Secret. Its `Debug` output omits the value.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct SecretEntry {
     /// The key.
     pub key: String,

@@ -107,7 +107,6 @@ pub(crate) struct Metadata {
 
 /// The meaning of a column's cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ColumnType {
     /// Any text.
     Text,

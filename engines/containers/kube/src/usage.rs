@@ -24,7 +24,6 @@ const MAX_CONCURRENT_READS: usize = 8;
 
 /// Whether a table has CPU and memory columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UsageState {
     /// The table is not watched, or is not of pods or nodes.
     Unsupported,

@@ -7,7 +7,6 @@ const ROOT: &str = "___ROOT___";
 
 /// A language for graphs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiagramFormat {
     /// That of Graphviz.
     Dot,

@@ -31,7 +31,6 @@ pub struct BuildEngine;
 
 /// The settings of a [`BuildEngine`].
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct EngineConfig {
     /// The request of [`Command::Run`], until a shell sends another.
     pub request: BuildRequest,
@@ -43,7 +42,6 @@ pub struct EngineConfig {
 
 /// A command to a [`BuildEngine`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Command {
     /// Repeats the latest request.
     Run {

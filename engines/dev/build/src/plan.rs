@@ -19,7 +19,6 @@ use crate::{Listener, cache, tracker::Tracker};
 const MIN_TURBO_JOBS: usize = 10;
 
 /// A validated graph with its settings. Creating one runs no task and contacts no server.
-#[non_exhaustive]
 pub struct Plan {
     /// The actions.
     pub graph: Graph,
@@ -34,7 +33,6 @@ pub struct Plan {
 
 /// A name that can be built.
 #[derive(Debug, Clone, serde::Serialize)]
-#[non_exhaustive]
 pub struct Target {
     /// A task of turbo.json, or the label of a BUCK target.
     pub name: String,

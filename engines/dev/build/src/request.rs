@@ -14,7 +14,6 @@ const REMOTE: &str = "Remote options";
 
 /// The flags of `qd build` that select and run tasks.
 #[derive(Debug, Clone, Default, clap::Args, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BuildOptions {
     /// Tasks of turbo.json (build, web#test) or BUCK targets (//app:main, :main, //...) (default: build)
     #[arg(value_name = "TASK|TARGET")]
@@ -134,7 +133,6 @@ pub(crate) fn parse_jobs(text: &str) -> Result<usize, &'static str> {
 
 /// Everything that a build depends on besides files. It holds secrets, so it must never be stored or logged.
 #[derive(Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BuildRequest {
     /// The flags.
     pub options: BuildOptions,

@@ -39,7 +39,6 @@ impl Phase {
 
 /// An action with its progress.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Task {
     /// The action, without its inputs and environment.
     pub action: Action,
@@ -110,7 +109,6 @@ impl Task {
 
 /// The numbers of the latest build's tasks.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize)]
-#[non_exhaustive]
 pub struct Counts {
     /// All of them.
     pub total: usize,
@@ -130,7 +128,6 @@ pub struct Counts {
 
 /// The graph with its states, logs and reasons.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct BuildSnapshot {
     /// The project's root.
     pub root: PathBuf,

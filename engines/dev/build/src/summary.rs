@@ -89,7 +89,7 @@ impl Plan {
             "exitCode": u8::from(!result.is_success()),
         });
         (document["id"], document["tasks"], document["user"]) = (json!(id), tasks.into(), json!(""));
-        document["turboVersion"] = concat!("qd-", qd_version::version!()).into();
+        document["turboVersion"] = concat!("qd-", env!("CARGO_PKG_VERSION")).into();
         document["scm"] = repository.scm_summary(&request.env.iter().cloned().collect());
         let directory = self.graph.root().join(".turbo/runs");
         let path = directory.join(format!("{id}.json"));

@@ -21,7 +21,6 @@ const MAX_WARNINGS: usize = 20;
 
 /// A step of a build.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Update<'a> {
     /// The build files were read, with this result.
     Planned(Result<&'a Graph, &'a PlanError>),

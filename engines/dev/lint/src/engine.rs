@@ -30,7 +30,6 @@ const MAX_UNLISTED_PATHS: usize = 10_000;
 
 /// The configuration of a [`LintEngine`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct LintConfig {
     /// The directory to check, as an absolute path. The findings' paths start with its canonical form.
     pub root: PathBuf,
@@ -57,7 +56,6 @@ impl LintConfig {
 
 /// A command for a [`LintEngine`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum LintCommand {
     /// Starts a check of all files, and replies with [`LintReply::Started`].
     Check,
@@ -73,7 +71,6 @@ pub enum LintCommand {
 
 /// The result of a successful [`LintCommand`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum LintReply {
     /// The check has been scheduled.
     Started,
@@ -87,7 +84,6 @@ pub enum LintReply {
 
 /// The state of a [`LintEngine`]. The findings, and whether a run is active or failed, are in the store.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct LintStatus {
     /// The number of checks that have ended, failed ones included. It increases after the store has their result.
     pub runs: u64,

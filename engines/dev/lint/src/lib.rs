@@ -18,7 +18,6 @@ pub use qd_search_live::replace::Report;
 
 /// An error of a run or a command. Its texts come from ruff, so escape them for a terminal.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LintError {
     /// The child cannot be started or read.
     #[error("cannot run {program}: {source}")]

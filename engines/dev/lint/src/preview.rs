@@ -30,7 +30,6 @@ const CHANGED: LintError = LintError::Unfixable("the file changed since it was c
 
 /// The kind of change to preview.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FixKind {
     /// Safe fixes only, even if the project sets `unsafe-fixes`.
     Safe,
@@ -42,7 +41,6 @@ pub enum FixKind {
 
 /// The extent of a change.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum FixScope {
     /// One finding from the store. Formatting, and any fix in a notebook, extends to its whole file.
     Finding(Arc<Diagnostic>),
@@ -54,7 +52,6 @@ pub enum FixScope {
 
 /// The change to one file.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FileDiff {
     /// The file, as an absolute path.
     pub path: PathBuf,

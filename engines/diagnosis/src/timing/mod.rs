@@ -30,7 +30,6 @@ const DNS_PORT: u16 = 53;
 /// The part of a process in an exchange.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Side {
     /// It received the request.
     #[default]
@@ -44,7 +43,6 @@ pub enum Side {
 /// The state of an exchange at its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Reply {
     /// The reply began.
     #[default]
@@ -60,7 +58,6 @@ pub enum Reply {
 /// A request with its reply, or the sum of a thread's consecutive fast ones. Times are those of the monotonic clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Exchange {
     /// The process, or 0 if it is unknown.
     pub pid: u32,
@@ -137,7 +134,6 @@ impl Exchange {
 /// The recent exchanges of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Timings {
     /// The monotonic time of the reading.
     pub now: Duration,
@@ -175,7 +171,6 @@ impl Timings {
 /// The durations of an access log's busiest slow route, or else of its busiest route.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LoggedLatency {
     /// The time that nearly all of the latest requests reach.
     pub recent: Duration,

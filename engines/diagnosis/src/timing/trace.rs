@@ -26,7 +26,6 @@ const MIN_SLOW_RTT: Duration = Duration::from_millis(50);
 
 /// The server behind an address of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LocalServer {
     /// Its service, unless that is hidden or nothing listens.
     pub service: Option<Entity>,
@@ -36,7 +35,6 @@ pub struct LocalServer {
 
 /// Exchanges, with the services at their ends.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Traffic<'a> {
     /// The exchanges, by their start.
     pub exchanges: &'a [Exchange],
@@ -48,7 +46,6 @@ pub struct Traffic<'a> {
 
 /// The way in which a hop spends time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DelayKind {
     /// It has the request, and waits for no known peer.
     #[default]
@@ -67,7 +64,6 @@ pub enum DelayKind {
 
 /// The time that a request spends at one hop.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Delay {
     /// The way in which it is spent.
     pub kind: DelayKind,
@@ -97,7 +93,6 @@ impl Delay {
 
 /// The parts of one request's time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Trace {
     /// The request at the entry.
     pub request: Exchange,

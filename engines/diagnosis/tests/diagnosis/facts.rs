@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_core::{Severity, TimeContext, Timestamp};
-use qd_diagnosis::{Condition, Detail, Entity, EntityKind, Fact, Window, build, diagnose, text};
+use qd_diagnosis::{Condition, Detail, Entity, EntityKind, Fact, Window, diagnose, text};
 
 pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp(seconds * 1_000_000_000)
@@ -15,21 +15,23 @@ pub(crate) fn fact(name: &str, detail: Detail) -> Fact {
 
 /// Returns an error of the rule `test`, whose key is the entity's name.
 pub(crate) fn condition(name: &str, edit: impl FnOnce(&mut Condition)) -> Fact {
-    let mut condition = build!(Condition {
+    let mut condition = Condition {
         rule: "test".to_owned(),
         key: name.to_owned(),
         severity: Severity::Error,
         summary: text!("{subject} fails"),
-    });
+        ..Condition::default()
+    };
     edit(&mut condition);
     fact(name, Detail::Condition(Arc::new(condition)))
 }
 
 pub(crate) fn window(facts: impl IntoIterator<Item = Fact>) -> Window {
-    build!(Window {
+    Window {
         end: at(10),
         facts: facts.into_iter().map(Arc::new).collect(),
-    })
+        ..Window::default()
+    }
 }
 
 pub(crate) fn headlines(windows: &[Window]) -> Vec<String> {

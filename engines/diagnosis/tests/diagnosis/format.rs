@@ -1,7 +1,7 @@
 //! The stored form of facts, and the verdict.
 
 use qd_core::TimeContext;
-use qd_diagnosis::{Coverage, Detail, Verdict, Visibility, Window, build, diagnose, text};
+use qd_diagnosis::{Coverage, Detail, Verdict, Visibility, Window, diagnose, text};
 use serde_json::json;
 
 use crate::facts::{at, condition, fact, headlines, window};
@@ -29,7 +29,15 @@ fn a_value_is_never_read_as_a_template() {
 
 #[test]
 fn no_problem_is_found_only_with_coverage() {
-    let seen = |visibility| fact("", Detail::Coverage(build!(Coverage { visibility })));
+    let seen = |visibility| {
+        fact(
+            "",
+            Detail::Coverage(Coverage {
+                visibility,
+                ..Coverage::default()
+            }),
+        )
+    };
     let mut late = seen(Visibility::Complete);
     late.since = at(5);
     let damaged = serde_json::from_value(json!({"detail": {"condition": {"severity": 3}}})).unwrap();

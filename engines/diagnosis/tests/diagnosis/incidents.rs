@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::Severity;
 use qd_diagnosis::{
-    Basis, Change, Condition, Detail, Fact, Incident, IncidentTracker, Link, Role, TrackedFinding, build, diagnose,
+    Basis, Change, Condition, Detail, Fact, Incident, IncidentTracker, Link, Role, TrackedFinding, diagnose,
 };
 
 use crate::facts::{at, condition, window};
@@ -17,10 +17,11 @@ fn update(tracker: &mut IncidentTracker, second: i64, facts: impl IntoIterator<I
 }
 
 fn cause(key: &str) -> Condition {
-    build!(Condition {
+    Condition {
         rule: "test".to_owned(),
         key: key.to_owned(),
-    })
+        ..Condition::default()
+    }
 }
 
 fn finding<'a>(tracker: &'a IncidentTracker, key: &str) -> &'a TrackedFinding {
@@ -126,9 +127,10 @@ fn an_incident_ends_after_a_minute_as_information() {
 
 #[test]
 fn an_incident_keeps_its_changes_and_its_unchanged_fact_until_it_expires() {
-    let change = build!(Change {
+    let change = Change {
         subject: "/etc/db.conf".to_owned(),
-    });
+        ..Change::default()
+    };
     let changed = || {
         condition("db", |condition| {
             condition.evidence = vec![Detail::Changed(change.clone())]

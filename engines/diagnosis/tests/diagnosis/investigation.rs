@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_core::Severity;
 use qd_diagnosis::{
-    Basis, Claim, Detail, Fact, Harm, Hop, LineRate, Link, Mark, Series, Strength, Symptom, build, diagnose, text,
+    Basis, Claim, Detail, Fact, Harm, Hop, LineRate, Link, Mark, Series, Strength, Symptom, diagnose, text,
 };
 
 use crate::facts::{at, condition, fact, headlines, window};
@@ -15,11 +15,12 @@ const REQUESTS: u64 = 6;
 
 fn path(is_serving: bool) -> impl Iterator<Item = Fact> {
     HOPS.into_iter().enumerate().map(move |(position, name)| {
-        let hop = build!(Hop {
+        let hop = Hop {
             position,
             caller: position.checked_sub(1),
             is_serving,
-        });
+            ..Hop::default()
+        };
         fact(name, Detail::Hop(hop))
     })
 }
@@ -35,21 +36,36 @@ fn claim(hop: usize, words: &'static str, claim: Claim) -> Fact {
 }
 
 fn state(hop: usize, words: &'static str, strength: Strength) -> Fact {
-    claim(hop, words, build!(Claim { strength }))
+    claim(
+        hop,
+        words,
+        Claim {
+            strength,
+            ..Claim::default()
+        },
+    )
 }
 
 /// Returns an error that accompanies `matched` of the failed requests.
 fn line(hop: usize, words: &'static str, matched: u64, edit: impl FnOnce(&mut Series)) -> Fact {
-    let mut series = build!(Series {
+    let mut series = Series {
         marks: [Mark::Error].into(),
         count: matched.max(1),
         recent: LineRate::new(matched.max(1), 900),
         new_count: matched,
         compared_requests: REQUESTS,
         matched_requests: matched,
-    });
+        ..Series::default()
+    };
     edit(&mut series);
-    claim(hop, words, build!(Claim { series: Some(series) }))
+    claim(
+        hop,
+        words,
+        Claim {
+            series: Some(series),
+            ..Claim::default()
+        },
+    )
 }
 
 /// Returns the first headline while requests get 500, without the clause about that.
@@ -166,10 +182,11 @@ fn a_repeated_error_belongs_to_its_server_and_another_one_does_not() {
 
 #[test]
 fn a_path_with_a_cycle_is_still_diagnosed() {
-    let looped = build!(Hop {
+    let looped = Hop {
         position: 1,
-        caller: Some(2)
-    });
+        caller: Some(2),
+        ..Hop::default()
+    };
     let found = [
         fact("app", Detail::Hop(looped)),
         state(2, "disk is full", Strength::Likely),

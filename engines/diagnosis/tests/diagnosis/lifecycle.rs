@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use qd_core::Severity::{self, Error, Info, Warn};
-use qd_diagnosis::{Lifecycle, OutageKind, Purpose, Role, RunResult, RunState, build};
+use qd_diagnosis::{Lifecycle, OutageKind, Purpose, Role, RunResult, RunState};
 
 use crate::facts::at;
 
 fn crashing() -> Lifecycle {
-    build!(Lifecycle {
+    Lifecycle {
         purpose: Purpose::Service,
         state: RunState::Restarting,
         result: RunResult::Failure,
@@ -16,7 +16,8 @@ fn crashing() -> Lifecycle {
         last_run: Some(Duration::from_secs(1)),
         started_at: Some(at(0)),
         ended_at: Some(at(0)),
-    })
+        ..Lifecycle::default()
+    }
 }
 
 fn severity(lifecycle: &Lifecycle, now: i64) -> Option<Severity> {

@@ -5,44 +5,57 @@ use std::sync::Arc;
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{
     Basis, Claim, Condition, Detail, Entity, Fact, Hop, LineRate, Link, Mark, Series, Strength, Symptom, Tie, Trigger,
-    TriggerKind, Window, build, diagnose,
+    TriggerKind, Window, diagnose,
 };
 
 const THROUGHOUT: &[Mark] = &[Mark::Error, Mark::AtOnset, Mark::EndsWithHarm];
 
 fn condition(rule: &str, claim: Claim) -> Condition {
-    build!(Condition {
+    Condition {
         rule: rule.into(),
         severity: Severity::Warn,
         claim: Some(Box::new(claim)),
-    })
+        ..Condition::default()
+    }
 }
 
 /// Returns 100 lines of the entry, which has `usual` more in the hour around them.
 fn lines(rule: &str, marks: &[Mark], usual: u64) -> Condition {
-    let series = build!(Series {
+    let series = Series {
         marks: marks.iter().copied().collect(),
         count: 100,
         recent: LineRate::new(100, 300),
         usual: LineRate::new(usual, 3600),
-    });
+        ..Series::default()
+    };
     condition(
         rule,
-        build!(Claim {
+        Claim {
             hop: Some(0),
-            series: Some(series)
-        }),
+            series: Some(series),
+            ..Claim::default()
+        },
     )
 }
 
 fn bare(rule: &str, strength: Strength) -> Condition {
-    condition(rule, build!(Claim { hop: Some(0), strength }))
+    condition(
+        rule,
+        Claim {
+            hop: Some(0),
+            strength,
+            ..Claim::default()
+        },
+    )
 }
 
 fn window(is_past: bool, until: Option<Timestamp>, conditions: Vec<Condition>) -> Window {
     let path = [
         Detail::Hop(Hop::default()),
-        Detail::Symptom(build!(Symptom { is_past })),
+        Detail::Symptom(Symptom {
+            is_past,
+            ..Symptom::default()
+        }),
     ];
     let conditions = conditions
         .into_iter()
@@ -52,9 +65,10 @@ fn window(is_past: bool, until: Option<Timestamp>, conditions: Vec<Condition>) -
         fact.until = until;
         Arc::new(fact)
     };
-    build!(Window {
-        facts: path.into_iter().chain(conditions).map(fact).collect()
-    })
+    Window {
+        facts: path.into_iter().chain(conditions).map(fact).collect(),
+        ..Window::default()
+    }
 }
 
 fn first_rule(windows: &[Window]) -> String {
@@ -97,12 +111,19 @@ fn a_change_needs_two_ties_to_the_diagnosed_cause() {
         (&[Tie::AtOnset, Tie::Deploys], "past-error", "past-error"),
         (&[Tie::SharesObject], "past-error", "past-error"),
     ] {
-        let trigger = build!(Trigger {
+        let trigger = Trigger {
             kind: TriggerKind::Action,
             effect: Some(Link::new(effect, "", Basis::Inferred)),
             ties: ties.iter().copied().collect(),
-        });
-        let change = condition("changed", build!(Claim { trigger: Some(trigger) }));
+            ..Trigger::default()
+        };
+        let change = condition(
+            "changed",
+            Claim {
+                trigger: Some(trigger),
+                ..Claim::default()
+            },
+        );
         assert_eq!(
             cause(vec![lines("past-error", THROUGHOUT, 0), change]),
             expected,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use qd_diagnosis::{Basis, Call, Detail, Endpoint, Fact, Link, Listener, ListenerState, Role, build, diagnose};
+use qd_diagnosis::{Basis, Call, Detail, Endpoint, Fact, Link, Listener, ListenerState, Role, diagnose};
 
 use crate::facts::{at, condition, fact, headlines, window};
 
@@ -47,14 +47,22 @@ fn down(name: &str, role: Role, since: i64, socket: &str) -> [Fact; 3] {
     let (endpoint, state) = (Endpoint::Unix(socket.to_owned()), ListenerState::Configured);
     let call = fact(
         "web",
-        Detail::Calls(build!(Call {
-            endpoint: endpoint.clone()
-        })),
+        Detail::Calls(Call {
+            endpoint: endpoint.clone(),
+            ..Call::default()
+        }),
     );
     [
         down,
         call,
-        fact(name, Detail::Listens(build!(Listener { endpoint, state }))),
+        fact(
+            name,
+            Detail::Listens(Listener {
+                endpoint,
+                state,
+                ..Listener::default()
+            }),
+        ),
     ]
 }
 

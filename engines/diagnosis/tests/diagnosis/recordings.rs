@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use qd_core::{Severity, TimeContext};
-use qd_diagnosis::{Detail, Diagnosis, Fact, Hop, Strength, Usage, Window, build, diagnose};
+use qd_diagnosis::{Detail, Diagnosis, Fact, Hop, Strength, Usage, Window, diagnose};
 use serde::Deserialize;
 
 /// The first line of a recording. Without any field, nothing may be a problem.
@@ -114,10 +114,11 @@ fn a_dead_upstream_is_only_a_guess_for_a_404_or_beside_the_one_in_use() {
         Detail::Hop(hop) if hop.position == 1 => hop.usage = Usage::Configured,
         _ => {}
     });
-    let in_use = build!(Hop {
+    let in_use = Hop {
         position: 2,
-        caller: Some(0)
-    });
+        caller: Some(0),
+        ..Hop::default()
+    };
     aside
         .facts
         .push(Arc::new(crate::facts::fact("other", Detail::Hop(in_use))));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_core::{TimeContext, Timestamp};
 use qd_diagnosis::{
-    Endpoint, Entity, EntityKind, build,
+    Endpoint, Entity, EntityKind,
     timing::{Exchange, LocalServer, Reply, Side, Traffic},
 };
 
@@ -16,7 +16,7 @@ const IN_SHOP: &str = "shop is slow: requests spend 5s of 5s in it";
 fn call(pid: u32, address: &str, start: u64, end: u64) -> Exchange {
     let [start, end] = [start, end].map(|it| Duration::from_millis(it + 60_000));
     let address = address.parse().unwrap();
-    build!(Exchange {
+    Exchange {
         pid,
         thread: pid,
         side: Side::Call,
@@ -26,8 +26,9 @@ fn call(pid: u32, address: &str, start: u64, end: u64) -> Exchange {
         start,
         end,
         count: 1,
-        busy: end - start
-    })
+        busy: end - start,
+        ..Exchange::default()
+    }
 }
 
 fn with(mut exchange: Exchange, change: impl FnOnce(&mut Exchange)) -> Exchange {
@@ -45,7 +46,10 @@ fn serve(pid: u32, start: u64, end: u64) -> Exchange {
 fn behind_proxy(mut exchanges: Vec<Exchange>) -> String {
     exchanges.extend([serve(1, 0, 5000), call(1, SHOP, 0, 5000)]);
     exchanges.sort_by_key(|it| it.start);
-    let mut traffic = build!(Traffic<'_> { exchanges: &exchanges });
+    let mut traffic = Traffic {
+        exchanges: &exchanges,
+        ..Traffic::default()
+    };
     traffic.services = (1..)
         .zip(["proxy", "shop", "db"].map(|it| Entity::new(EntityKind::Unit, it)))
         .collect();
@@ -54,10 +58,11 @@ fn behind_proxy(mut exchanges: Vec<Exchange>) -> String {
         let service = traffic.services.get(&pid).cloned();
         traffic.servers.insert(
             endpoint,
-            build!(LocalServer {
+            LocalServer {
                 service,
-                backlog: (pid == 2).into()
-            }),
+                backlog: (pid == 2).into(),
+                ..LocalServer::default()
+            },
         );
     }
     let trace = traffic.blame(&[&serve(1, 0, 5000)]).unwrap();

@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_diagnosis::{Fact, Window, build};
+use qd_diagnosis::{Fact, Window};
 use qd_redact::Redactor;
 use serde::{Deserialize, Serialize};
 
@@ -174,12 +174,13 @@ impl FactDecoder {
                 }
                 facts.extend_from_slice(more);
             }
-            windows.push(build!(Window {
+            windows.push(Window {
                 scope: stored.scope,
                 start: stored.start,
                 end: stored.end,
                 facts,
-            }));
+                ..Window::default()
+            });
         }
         (self.previous, self.next_sequence) = (all_facts(&windows), entry.sequence.checked_add(1));
         Ok(windows)

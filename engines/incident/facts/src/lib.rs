@@ -40,7 +40,6 @@ const fn stream(name: &'static str) -> StreamFormat {
 
 /// An error while storing or loading facts.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The windows exceed the limits of one entry.
     #[error("too many facts: the limit is {} or {} MiB", entry::MAX_FACTS, entry::MAX_BYTES >> 20)]

@@ -13,7 +13,6 @@ use qd_redact::Redactor;
 /// The file of a recording cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot create {}: {source}", path.display())]
-#[non_exhaustive]
 pub struct RecordError {
     path: PathBuf,
     source: io::Error,

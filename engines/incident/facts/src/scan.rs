@@ -12,7 +12,6 @@ const MAX_WRITERS: usize = 64;
 
 /// How much of a segment [`scan`] reads. A segment lasts up to a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScanDepth {
     /// Nothing.
     Skip,

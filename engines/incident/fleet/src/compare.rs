@@ -17,7 +17,6 @@ const FIRST_RANDOM_PORT: u16 = 32768;
 
 /// A value that some hosts of a group have, and most do not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Difference {
     /// The group.
     pub group: String,
@@ -41,7 +40,6 @@ pub struct Difference {
 
 /// The differences within all groups.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Comparison {
     /// By kind, and then the rarest first.
     pub differences: Vec<Difference>,

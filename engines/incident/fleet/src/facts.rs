@@ -27,7 +27,6 @@ echo =; [ -d /run/systemd/system ] && systemctl list-units --failed --plain --no
 
 /// The kind of a fact, in the order of their weight in an incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum FactKind {
     /// A systemd unit that has failed.
     Unit,

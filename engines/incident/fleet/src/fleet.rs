@@ -14,7 +14,6 @@ const MAX_SHELL_QUERIES: usize = 4;
 
 /// How a fleet connects.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// The most hosts that connect, or run a command, at once.
     pub parallel: usize,

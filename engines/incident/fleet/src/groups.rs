@@ -11,7 +11,6 @@ const OVERHEAD_BYTES: usize = 64;
 
 /// Entries with the same values or pattern, across hosts.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Group {
     /// The sum of all hosts.
     pub total: LogGroup,

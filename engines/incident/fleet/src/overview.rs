@@ -14,7 +14,6 @@ const MIN_COMMON: usize = 3;
 
 /// A host's place in the list.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct HostRow {
     /// The index of the host.
     pub host: usize,
@@ -30,7 +29,6 @@ pub struct HostRow {
 
 /// The state of a fleet.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Overview {
     /// The hosts, in the order in which they were named.
     pub hosts: Vec<Arc<HostState>>,

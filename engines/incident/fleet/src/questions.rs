@@ -14,7 +14,6 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(2);
 
 /// How a question is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum QuestionKind {
     /// With text that must not be shown.
     Secret,
@@ -28,7 +27,6 @@ pub enum QuestionKind {
 
 /// A question of ssh, sudo or qd.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Question {
     /// The ID for [`Questions::answer`].
     pub id: u64,

@@ -34,7 +34,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The standard input of a command. Each host receives all of it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum RunInput {
     /// Data in memory.
     Bytes(Arc<Vec<u8>>),
@@ -65,7 +64,6 @@ impl RunInput {
 
 /// The result of a command that has started. Hosts with equal ones are folded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct RunOutput {
     /// Its standard output.
     pub stdout: Vec<u8>,
@@ -79,7 +77,6 @@ pub struct RunOutput {
 
 /// The progress of a command. The chunks of each stream add up to a prefix of that stream in the [`RunOutput`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RunEvent {
     /// The command is about to start. Without this event, it has certainly not run.
     Starting,

@@ -28,7 +28,6 @@ fn mark_path(line: &mut [u8]) {
 
 /// A search with ripgrep's command line.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct SearchRequest {
     /// ripgrep's flags and the pattern.
     pub arguments: Vec<String>,
@@ -40,7 +39,6 @@ pub struct SearchRequest {
 
 /// How a search ended.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct SearchSummary {
     /// Whether anything matched.
     pub has_match: bool,

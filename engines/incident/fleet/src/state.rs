@@ -15,7 +15,6 @@ pub(crate) const CLOCK_OFFSET: &str = "clock-offset";
 
 /// How well a host is seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Phase {
     /// It has not responded yet.
     Connecting,
@@ -49,7 +48,6 @@ impl Phase {
 
 /// The state of a host. Its texts have no control characters, and its times are corrected.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct HostState {
     /// Its name, destination and group.
     pub target: Arc<Target>,

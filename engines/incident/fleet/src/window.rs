@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
-use qd_diagnosis::{Address, Coverage, Detail, Entity, Fact, LISTENERS_AREA, Window, build, text};
+use qd_diagnosis::{Address, Coverage, Detail, Entity, Fact, LISTENERS_AREA, Window, text};
 use qd_fleet_collector::protocol::{Finding, Message, Request, WindowHeader, limit_facts};
 
 use crate::{
@@ -46,11 +46,12 @@ impl FactCache {
             (self.revision, self.facts) = (Some(header.revision), facts);
         }
         let [start, end] = [header.start, header.end].map(|time| Timestamp(time.0.saturating_sub(self.offset)));
-        Ok(build!(Window {
+        Ok(Window {
             start,
             end,
-            facts: self.facts.clone()
-        }))
+            facts: self.facts.clone(),
+            ..Window::default()
+        })
     }
 }
 
@@ -68,7 +69,11 @@ impl HostState {
     pub(crate) fn window(&self) -> Window {
         let (seen, is_down) = (self.last_seen.unwrap_or_default(), self.phase == Phase::Down);
         let sent = self.facts.as_deref().cloned();
-        let mut window = sent.unwrap_or_else(|| build!(Window { start: seen, end: seen }));
+        let mut window = sent.unwrap_or_else(|| Window {
+            start: seen,
+            end: seen,
+            ..Window::default()
+        });
         window.scope.clone_from(&self.target.name);
         window
             .facts
@@ -77,9 +82,10 @@ impl HostState {
         if window.facts.is_empty() && !self.ssh_addresses.is_empty() {
             added.push((
                 None,
-                Detail::Address(build!(Address {
-                    ips: self.ssh_addresses.clone()
-                })),
+                Detail::Address(Address {
+                    ips: self.ssh_addresses.clone(),
+                    ..Address::default()
+                }),
             ));
         }
         for (index, finding) in self.findings().iter().enumerate() {

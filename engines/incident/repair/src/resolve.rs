@@ -399,20 +399,20 @@ impl ManagedService {
 
 #[cfg(test)]
 mod tests {
-    use qd_host_model::{ProcessId, Unit, with_fields};
+    use qd_host_model::{ProcessId, Unit};
 
     use super::*;
 
     fn failed_units(names: &[&str]) -> Services {
-        let unit = |name: &&str| {
-            with_fields!(Unit {
-                name: (*name).to_owned(),
-                active_state: Some("failed".to_owned())
-            })
+        let unit = |name: &&str| Unit {
+            name: (*name).to_owned(),
+            active_state: Some("failed".to_owned()),
+            ..Unit::default()
         };
-        let sample = with_fields!(Sample {
-            units: Arc::new(names.iter().map(unit).collect())
-        });
+        let sample = Sample {
+            units: Arc::new(names.iter().map(unit).collect()),
+            ..Sample::default()
+        };
         ServiceFinder::new(&sample).all()
     }
 
@@ -444,23 +444,27 @@ mod tests {
 
     #[test]
     fn a_unit_is_not_taken_for_a_server_of_its_name_that_was_started_by_hand() {
-        let info = with_fields!(qd_host_model::ProcessInfo {
+        let info = qd_host_model::ProcessInfo {
             name: "redis-server".to_owned(),
-            command: Some(vec!["redis-server".to_owned()])
-        });
-        let process = with_fields!(Process {
+            command: Some(vec!["redis-server".to_owned()]),
+            ..qd_host_model::ProcessInfo::default()
+        };
+        let process = Process {
             id: ProcessId { pid: 7, start_ticks: 9 },
             info: Arc::new(info),
-            state: 'S'
-        });
-        let unit = with_fields!(Unit {
+            state: 'S',
+            ..Process::default()
+        };
+        let unit = Unit {
             name: "redis-server.service".to_owned(),
-            active_state: Some("failed".to_owned())
-        });
-        let sample = with_fields!(Sample {
+            active_state: Some("failed".to_owned()),
+            ..Unit::default()
+        };
+        let sample = Sample {
             processes: vec![Arc::new(process)],
-            units: Arc::new(vec![unit])
-        });
+            units: Arc::new(vec![unit]),
+            ..Sample::default()
+        };
         let services = ServiceFinder::new(&sample).all();
         assert_eq!(
             select_one("redis-server", &services).err().unwrap().to_string(),
@@ -471,15 +475,17 @@ mod tests {
 
     #[test]
     fn a_reused_pid_is_refused() {
-        let process = with_fields!(Process {
+        let process = Process {
             id: ProcessId {
                 pid: 7,
-                start_ticks: 99
-            }
-        });
-        let sample = with_fields!(Sample {
-            processes: vec![Arc::new(process)]
-        });
+                start_ticks: 99,
+            },
+            ..Process::default()
+        };
+        let sample = Sample {
+            processes: vec![Arc::new(process)],
+            ..Sample::default()
+        };
         assert!(check_start("pid:7", Some(99), &sample).is_ok());
         let refusal = check_start("pid:7", Some(98), &sample).unwrap_err();
         assert_eq!(refusal.to_string(), "process 7 has exited, and another has its pid");

@@ -47,7 +47,6 @@ pub type ContainerObserver = Arc<dyn Fn(&[Arc<Container>]) + Send + Sync>;
 
 /// The configuration of a [`HostEngine`].
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct HostConfig {
     /// The receiver of every update. Readers of snapshots may miss some.
     pub observer: Option<Observer>,

@@ -6,9 +6,7 @@ use std::{
 };
 
 use qd_core::{Severity, TimeContext};
-use qd_diagnosis::{
-    Assessment, Coverage, Detail, Diagnosis, Entity, Fact, Report, Verdict, Window, build, diagnose, text,
-};
+use qd_diagnosis::{Assessment, Coverage, Detail, Diagnosis, Entity, Fact, Report, Verdict, Window, diagnose, text};
 use qd_host_model::{Edge, Finding, HostState, Sample, edges, edges_from_calls};
 use qd_services::{ServiceFinder, display_name, main_process};
 use qd_watch_rules::{finding_from, findings_from};
@@ -85,7 +83,11 @@ impl HostFacts {
         let mut window = self.window.as_deref().cloned().unwrap_or_else(|| {
             let reason = text!("This sample has no facts about what was checked, as in recordings of an older qd");
             gaps.extend([Coverage::complete("resources"), Coverage::hidden("facts", reason)]);
-            build!(Window { start: time, end: time })
+            Window {
+                start: time,
+                end: time,
+                ..Window::default()
+            }
         });
         let fact = |gap| Arc::new(Fact::new(Entity::default(), time, Detail::Coverage(gap)));
         window.facts.extend(gaps.into_iter().map(fact));

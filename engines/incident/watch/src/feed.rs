@@ -36,7 +36,6 @@ static CURRENT: Mutex<Weak<Feed>> = Mutex::new(Weak::new());
 
 /// An update with everything that the host pane shows beside it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FeedUpdate {
     /// The state, and the findings that began or ended with it.
     pub update: Update,

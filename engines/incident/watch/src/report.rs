@@ -91,7 +91,6 @@ fn render(state: &HostState, facts: Option<&HostFacts>, changes: &[Change], rule
 
 /// The incidents of a past time.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PostMortem {
     /// The machine's name.
     pub hostname: String,

@@ -6,7 +6,7 @@ use qd_core::{Clock, RealClock, Timestamp};
 use qd_diagnosis::{Condition, Entity, Window};
 use qd_facts::{FactDecoder, FactEncoder};
 use qd_host_discovery as discovery;
-use qd_host_model::{Change, ChangeKind, Container, Finding, FindingEvent, ProcessId, Sample, Volume, with_fields};
+use qd_host_model::{Change, ChangeKind, Container, Finding, FindingEvent, ProcessId, Sample, Volume};
 use qd_root::{Channel, Connection, HostRequest};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -73,15 +73,14 @@ impl HelperMessage {
     }
 
     pub(crate) fn containers(&self) -> Vec<Arc<Container>> {
-        let bind = |(source, destination): (String, String)| {
-            with_fields!(Volume {
-                source,
-                destination,
-                is_bind: true
-            })
+        let bind = |(source, destination): (String, String)| Volume {
+            source,
+            destination,
+            is_bind: true,
+            ..Volume::default()
         };
         let from_wire = |wire: WireContainer| {
-            Arc::new(with_fields!(Container {
+            Arc::new(Container {
                 id: wire.id,
                 name: wire.name,
                 project: wire.project,
@@ -90,7 +89,8 @@ impl HelperMessage {
                 compose_files: wire.compose_files,
                 compose_env_files: wire.compose_env_files,
                 volumes: wire.binds.into_iter().map(bind).collect(),
-            }))
+                ..Container::default()
+            })
         };
         let listed: Vec<WireContainer> = serde_json::from_slice(&self.containers).unwrap_or_default();
         listed.into_iter().map(from_wire).collect()

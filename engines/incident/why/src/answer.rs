@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// The result of one step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CheckStatus {
     /// It rules a cause out.
     Passed,
@@ -25,7 +24,6 @@ pub enum CheckStatus {
 /// A finished step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Check {
     /// Its result.
     pub status: CheckStatus,
@@ -36,7 +34,6 @@ pub struct Check {
 /// The part of a request's time that one hop spends itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HopTime {
     /// The service or address.
     pub name: String,
@@ -47,7 +44,6 @@ pub struct HopTime {
 /// The type of something that was sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SentKind {
     /// A DNS query.
     Lookup,
@@ -64,7 +60,6 @@ pub enum SentKind {
 /// Everything of one type that was sent to one peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Sent {
     /// The type.
     pub kind: SentKind,
@@ -90,7 +85,6 @@ impl fmt::Display for Sent {
 /// A line of a past incident's timeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TimelineEvent {
     /// When it happened.
     pub time: Timestamp,
@@ -103,7 +97,6 @@ pub struct TimelineEvent {
 /// The verdict on the target.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Outcome {
     /// There is or was a problem, and the first finding has its cause.
     Cause,
@@ -120,7 +113,6 @@ pub enum Outcome {
 /// The result of [`crate::investigate`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Answer {
     /// The verdict.
     pub outcome: Outcome,

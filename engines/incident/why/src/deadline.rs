@@ -52,7 +52,7 @@ fn entry(window: &mut Window) -> Entity {
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::{Strength, build, text};
+    use qd_diagnosis::{Strength, text};
 
     use super::*;
     use crate::{investigation::Investigation, suspect::Suspect};
@@ -75,11 +75,18 @@ mod tests {
         let service = |name: &str| Entity::new(EntityKind::Program, name);
         let hop = |name: &str, position: usize| {
             let caller = position.checked_sub(1);
-            let detail = Detail::Hop(build!(Hop { position, caller }));
+            let detail = Detail::Hop(Hop {
+                position,
+                caller,
+                ..Hop::default()
+            });
             Arc::new(Fact::new(service(name), now(), detail))
         };
         let facts = vec![hop("nginx", 0), hop("shop", 1)];
-        investigation.set_outline(build!(Window { facts }));
+        investigation.set_outline(Window {
+            facts,
+            ..Window::default()
+        });
         investigation.failed(text!("GET / answers 502"));
         let summary = text!("{subject} is frozen");
         let frozen = Suspect::new("frozen", service("shop"), Harm::Failure, Strength::Confirmed, summary);

@@ -1,7 +1,7 @@
 //! States the hops of the path as facts, each with the conditions of passive diagnosis that are about it.
 
 use qd_core::Timestamp;
-use qd_diagnosis::{Basis, Detail, Diagnosis, Entity, EntityKind, Fact, Link, Role, Step, build};
+use qd_diagnosis::{Basis, Detail, Diagnosis, Entity, EntityKind, Fact, Link, Role, Step};
 
 use crate::{
     logs::is_from_client_of,
@@ -90,7 +90,7 @@ fn conditions(scene: &Scene, path: &Path, hop: &Hop, is_entry: bool) -> Vec<Link
 
 pub(crate) fn hop_facts(scene: &Scene, path: &Path, times: &HopTimes<'_>, now: Timestamp) -> Vec<Fact> {
     let fact = |(position, hop): (usize, &Hop)| {
-        let stated = build!(qd_diagnosis::Hop {
+        let stated = qd_diagnosis::Hop {
             position,
             caller: hop.caller,
             endpoint: hop.endpoint.clone(),
@@ -102,7 +102,8 @@ pub(crate) fn hop_facts(scene: &Scene, path: &Path, times: &HopTimes<'_>, now: T
             is_serving: position == 0 && times.is_serving,
             is_checked: times.is_complete && hop.is_running(),
             conditions: conditions(scene, path, hop, position == 0),
-        });
+            ..qd_diagnosis::Hop::default()
+        };
         Fact::new(hop.entity(), now, Detail::Hop(stated))
     };
     path.hops.iter().enumerate().map(fact).collect()

@@ -9,7 +9,6 @@ use url::Url;
 /// The request for an investigation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Question {
     /// The thing that fails or is slow. The default is the worst harm on the machine.
     pub target: Option<Target>,
@@ -41,7 +40,6 @@ impl Question {
 /// The start of the path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Target {
     /// An HTTP or HTTPS URL.
     Url(String),
@@ -65,7 +63,6 @@ pub enum Target {
 
 /// The reason why a target cannot be investigated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TargetError {
     /// The text, and what was expected.
     #[error("invalid target `{0}`: {1}")]

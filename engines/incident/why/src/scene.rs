@@ -78,34 +78,43 @@ impl Scene {
 #[cfg(test)]
 mod tests {
     use qd_core::{Severity, Timestamp};
-    use qd_diagnosis::{Condition, Detail, Fact, ProcessName, build, diagnose};
+    use qd_diagnosis::{Condition, Detail, Fact, ProcessName, diagnose};
     use qd_host_model::{ProcessInfo, evidence::ConfiguredAddresses};
 
     use super::*;
 
     #[test]
     fn a_crash_loop_is_unexamined_until_its_own_settings_are_read() {
-        let condition = build!(Condition {
+        let condition = Condition {
             rule: "crash-loop".to_owned(),
             severity: Severity::Error,
             is_down: true,
             culprit: Some(ProcessName::new("shop", Some(7))),
-        });
+            ..Condition::default()
+        };
         let entity = Entity::new(EntityKind::Program, "shop");
         let fact = Fact::new(entity, Timestamp::default(), Detail::Condition(condition.into()));
         let mut scene = Scene::default();
         assert!(!scene.has_unexamined_crash_loop());
-        scene.report = Arc::new(diagnose(&[build!(Window {
-            facts: vec![fact.into()]
-        })]));
+        scene.report = Arc::new(diagnose(&[Window {
+            facts: vec![fact.into()],
+            ..Window::default()
+        }]));
         for name in ["nginx", "shop"] {
             assert!(scene.has_unexamined_crash_loop());
-            let info = Arc::new(build!(ProcessInfo { name: name.to_owned() }));
-            let process = Some(Arc::new(build!(Process { info })));
+            let info = Arc::new(ProcessInfo {
+                name: name.to_owned(),
+                ..ProcessInfo::default()
+            });
+            let process = Some(Arc::new(Process {
+                info,
+                ..Process::default()
+            }));
             let inventory = Arc::make_mut(&mut scene.evidence.inventory);
-            inventory
-                .configured
-                .push(Arc::new(build!(ConfiguredAddresses { process })));
+            inventory.configured.push(Arc::new(ConfiguredAddresses {
+                process,
+                ..ConfiguredAddresses::default()
+            }));
         }
         assert!(!scene.has_unexamined_crash_loop());
     }

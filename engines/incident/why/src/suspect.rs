@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Claim, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Text, build};
+use qd_diagnosis::{Claim, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Text};
 pub(crate) use qd_diagnosis::{Harm, Strength};
 
 use crate::scene::Service;
@@ -22,7 +22,7 @@ pub(crate) struct Suspect {
 impl Suspect {
     /// Creates a suspect. `rule` is a stable name such as `tls-chain`, and `{subject}` in `summary` is the entity.
     pub(crate) fn new(rule: &str, entity: Entity, harm: Harm, strength: Strength, summary: Text) -> Self {
-        let condition = build!(Condition {
+        let condition = Condition {
             rule: rule.to_owned(),
             severity: if harm == Harm::Failure {
                 Severity::Error
@@ -30,11 +30,16 @@ impl Suspect {
                 Severity::Warn
             },
             summary,
-        });
+            ..Condition::default()
+        };
         Self {
             entity,
             condition,
-            claim: build!(Claim { harm, strength }),
+            claim: Claim {
+                harm,
+                strength,
+                ..Claim::default()
+            },
             since: None,
         }
     }

@@ -8,7 +8,7 @@ use std::{
 
 use qd_core::{HumanDuration, Timestamp};
 pub(crate) use qd_diagnosis::Symptom;
-use qd_diagnosis::{Text, build, text};
+use qd_diagnosis::{Text, text};
 use qd_watch_evidence::{LogEntry, LoggedRequest};
 use qd_watch_rules::quote;
 use url::Url;
@@ -264,7 +264,7 @@ fn from_responses(url: &Url, responses: &[Response]) -> Option<Symptom> {
     if affected.len() < responses.len() {
         text = text!("{} in {} of {} tries", text, affected.len(), responses.len());
     }
-    Some(build!(Symptom {
+    Some(Symptom {
         harm,
         text,
         status: typical.status,
@@ -273,7 +273,8 @@ fn from_responses(url: &Url, responses: &[Response]) -> Option<Symptom> {
             .iter()
             .map(|it| it.started..=it.started.after(it.time))
             .collect(),
-    }))
+        ..Symptom::default()
+    })
 }
 
 /// Groups requests by their method, if the user has named their path.
@@ -308,7 +309,7 @@ fn from_log(tries: &[Logged<'_>], recovery: Recovery<'_>) -> Option<(Symptom, St
         if recovery.own_successes > 0 && last.time < now && last.request.method.as_deref() == Some("GET") {
             text = text!("{}, last at {}, but qd's own requests succeed", text, last.time);
         }
-        let symptom = build!(Symptom {
+        let symptom = Symptom {
             harm: Harm::Failure,
             text,
             status: Some(last.request.status),
@@ -316,7 +317,8 @@ fn from_log(tries: &[Logged<'_>], recovery: Recovery<'_>) -> Option<(Symptom, St
             requests: failed.iter().rev().take(MAX_COMPARED).rev().map(Logged::span).collect(),
             new_failures: count_new(&failed, Some(last.request.status), now),
             since: (tries[0].request.status < 400).then_some(failed[0].time),
-        });
+            ..Symptom::default()
+        };
         Some((symptom, last.request.path.clone()))
     })
 }

@@ -37,7 +37,6 @@ const CURSOR_TOLERANCE: Duration = Duration::from_secs(30);
 
 /// The material of a write-up.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Sources<'a> {
     /// A session's recording or a bundle, or the reason why it cannot be read.
     pub recording: Option<Result<&'a Reader, &'a str>>,

@@ -3,7 +3,6 @@ use std::sync::Arc;
 use qd_core::{Instant, Mono, Record, Severity, SourceId};
 use qd_diagnosis::{
     Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Link, LoggedErrors, ProcessName, Requests, Role,
-    build,
 };
 use qd_host_model::ChangeKind;
 
@@ -21,13 +20,14 @@ fn fact(service: &str, since: u64, detail: Detail) -> Arc<Fact> {
 }
 
 fn condition(rule: &str, role: Role, summary: &str) -> Condition {
-    build!(Condition {
+    Condition {
         rule: rule.to_owned(),
         key: rule.to_owned(),
         role,
         severity: Severity::Error,
         summary: summary.to_owned().into(),
-    })
+        ..Condition::default()
+    }
 }
 
 /// Returns the errors of `shop`, which are an effect of the rules `full` and `stopped` while those hold.
@@ -68,11 +68,12 @@ fn render(
 }
 
 fn window(second: u64, facts: Vec<Arc<Fact>>) -> Window {
-    build!(Window {
+    Window {
         scope: "web1".to_owned(),
         end: at(second),
         facts,
-    })
+        ..Window::default()
+    }
 }
 
 fn render_windows(windows: impl Iterator<Item = Window>, now: u64, records: &[Record], changes: &[Change]) -> String {
@@ -156,10 +157,11 @@ fn overlapping_counts_of_requests_are_not_added() {
     let page = render(0..300, 300, &[], |second| {
         let counted = second - second % 10;
         let failing = counted.min(180).saturating_sub(counted.saturating_sub(60));
-        let requests = build!(Requests {
+        let requests = Requests {
             failed: 3 * failing,
             succeeded: failing + 4 * counted.saturating_sub(180),
-        });
+            ..Requests::default()
+        };
         let mut facts = errors_during(0..=180)(second);
         facts.push(fact("shop", counted, Detail::Serves(requests)));
         facts
@@ -174,8 +176,14 @@ fn overlapping_counts_of_requests_are_not_added() {
 fn an_outage_ends_with_its_last_failed_request_although_its_finding_lingers() {
     let facts = |second: u64| {
         let mut errors = condition("errors", Role::Symptom, "shop logs: write refused");
-        errors.evidence = vec![Detail::Logged(build!(LoggedErrors { count: 30 }))];
-        let mut requests = build!(Requests { failed: 30 });
+        errors.evidence = vec![Detail::Logged(LoggedErrors {
+            count: 30,
+            ..LoggedErrors::default()
+        })];
+        let mut requests = Requests {
+            failed: 30,
+            ..Requests::default()
+        };
         requests.recent.start = at(second);
         requests.recent.counts = vec![[1, u32::from(second <= 30)]];
         let errors = (second < 75).then(|| fact("shop", 0, Detail::Condition(Arc::new(errors))));
@@ -205,7 +213,10 @@ fn the_errors_of_an_exited_process_are_no_second_service() {
         };
         let mut errors = condition("errors", Role::Symptom, "write refused");
         let reporter = ProcessName::new("python3", pid);
-        errors.evidence = vec![Detail::Logged(build!(LoggedErrors { reporter }))];
+        errors.evidence = vec![Detail::Logged(LoggedErrors {
+            reporter,
+            ..LoggedErrors::default()
+        })];
         let fact = Fact::new(
             Entity::new(EntityKind::Program, name),
             START,

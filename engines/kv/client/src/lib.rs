@@ -4,7 +4,6 @@
 //! timeout. A request that may have taken effect and cannot be repeated fails with [`ClientError::Unknown`].
 
 pub mod backup;
-mod compat;
 mod discovery;
 mod raw;
 mod region_cache;
@@ -12,8 +11,6 @@ mod txn;
 
 use std::time::Duration;
 
-#[allow(deprecated)]
-pub use compat::*;
 pub use region_cache::{Client, ReadFrom, RegionLocation};
 pub use txn::Txn;
 

@@ -21,7 +21,6 @@ const LEASE_REQUESTS: usize = 16;
 
 /// A lease as far as the user may see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VisibleLease {
     /// The lease. Its list of keys is empty unless they are known.
     pub lease: Lease,

@@ -5,7 +5,6 @@
 
 mod codec;
 mod command;
-mod compat;
 mod hex;
 mod key;
 mod log;

@@ -15,7 +15,6 @@ mod admission;
 mod apply;
 mod boot;
 mod codec;
-mod compat;
 mod completion;
 mod hash;
 mod inbox;
@@ -30,8 +29,6 @@ mod work;
 pub use admission::{Admission, AdmissionRequest, Lineage, StoreMark, StorePhase, Verdict};
 pub use apply::{ApplyResult, Outcome, Target, apply, destroy};
 pub use boot::{INIT_INDEX, INIT_TERM, first_region};
-#[allow(deprecated)]
-pub use compat::*;
 pub use hash::region_hash;
 pub use message::MessageError;
 pub use node::{Config, Node};

@@ -6,7 +6,6 @@ use crate::{Node, Role, Status};
 
 /// The replies with one harmful error.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErrorSummary {
     /// The error's code, such as `OOM`, or `rejected` and `closed` for connections.
     pub code: &'static str,
@@ -20,7 +19,6 @@ pub struct ErrorSummary {
 
 /// The calls of one command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CommandSummary {
     /// The command, in capitals.
     pub name: String,
@@ -34,7 +32,6 @@ pub struct CommandSummary {
 
 /// The traffic of a deployment's readable nodes. `None` is unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Activity {
     /// The time over which the counters were compared.
     pub interval: Option<Duration>,

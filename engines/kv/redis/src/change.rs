@@ -20,7 +20,6 @@ const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
 /// A change of one key.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum KeyChange {
     /// Writes a string with this TTL. Without one, an existing TTL stays.
     Set(Vec<u8>, Option<Duration>),
@@ -34,7 +33,6 @@ pub enum KeyChange {
 
 /// A change of one node.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum NodeChange {
     /// `CONFIG SET` with a name and a value.
     SetConfig(String, String),

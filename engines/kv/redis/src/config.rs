@@ -14,7 +14,6 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 
 /// The address of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Address {
     /// A host and a port.
     Tcp(String, u16),
@@ -72,7 +71,6 @@ impl serde::Serialize for Address {
 
 /// Credentials. They have no `Debug`, so that they reach no log.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Login {
     /// The ACL user (default: `default`).
     pub user: Option<String>,
@@ -82,7 +80,6 @@ pub struct Login {
 
 /// TLS settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TlsConfig {
     /// The CA certificates (default: the system's).
     pub ca: Option<PathBuf>,
@@ -113,7 +110,6 @@ impl TlsConfig {
 
 /// The settings of a [`Client`](crate::Client).
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Config {
     /// The node from which the others are discovered.
     pub address: Address,

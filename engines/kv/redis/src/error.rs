@@ -2,7 +2,6 @@
 
 /// The reason why a request failed. It never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An option or request cannot be used.
     #[error("{0}")]

@@ -17,7 +17,6 @@ const MIN_INCREASE: u64 = 16 * MIB;
 
 /// The limits on a server's memory that it does not report itself, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryBounds {
     /// The limit of its container or unit.
     pub limit: Option<u64>,

@@ -23,7 +23,6 @@ const MAX_LARGE_LOG_ENTRIES: usize = 2_000;
 
 /// A list that each node has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Report {
     /// `SLOWLOG GET`, newest first.
     SlowLog,
@@ -47,7 +46,6 @@ pub enum Report {
 
 /// The rows of a [`Report`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Listing {
     /// Flat objects, each with the field `node`.
     pub rows: Vec<serde_json::Value>,

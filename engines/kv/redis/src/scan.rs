@@ -23,7 +23,6 @@ const MAX_TOP_KEYS: usize = 100;
 
 /// A key's metadata. `None` is unknown, or was not requested.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyInfo {
     /// Its name.
     pub key: Vec<u8>,
@@ -59,7 +58,6 @@ impl KeyInfo {
 
 /// The metadata that a scan reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScanDetail {
     /// None.
     Names,
@@ -71,7 +69,6 @@ pub enum ScanDetail {
 
 /// The progress of a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
-#[non_exhaustive]
 pub struct Coverage {
     /// The number of keys visited. With a pattern it is an estimate.
     pub scanned: u64,
@@ -218,7 +215,6 @@ impl Scan {
 
 /// The sums of a group of keys. A sum is unknown if any of its terms is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PrefixUsage {
     /// The number of keys.
     pub keys: u64,

@@ -14,7 +14,6 @@ use crate::{
 /// The kind of deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Mode {
     /// One server.
     Single,
@@ -29,7 +28,6 @@ pub enum Mode {
 /// A node's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Role {
     /// It accepts writes.
     Primary,
@@ -42,7 +40,6 @@ pub enum Role {
 /// A node's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum NodeState {
     /// It responds.
     Up,
@@ -62,7 +59,6 @@ pub enum NodeState {
 
 /// A node's metrics. `None` is unknown, or does not apply to its role.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Node {
     /// Its address.
     pub address: Address,
@@ -117,7 +113,6 @@ pub struct Node {
 
 /// The key counts of one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Database {
     /// Its index.
     pub db: u32,
@@ -287,7 +282,6 @@ impl Node {
 
 /// The state of a deployment.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Status {
     /// The node that the user named.
     pub seed: Address,

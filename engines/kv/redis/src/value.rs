@@ -21,7 +21,6 @@ pub const MAX_VALUE_BYTES: u64 = 16 << 20;
 
 /// The start of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Content {
     /// A string.
     Bytes(Vec<u8>),
@@ -34,7 +33,6 @@ pub enum Content {
 
 /// A stream's consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-#[non_exhaustive]
 pub struct ConsumerGroup {
     /// Its name.
     pub name: String,
@@ -48,7 +46,6 @@ pub struct ConsumerGroup {
 
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entry {
     /// Its metadata.
     pub info: KeyInfo,

@@ -4,7 +4,6 @@
 //! One listener serves all members of the process. Each request names its store.
 
 mod admin;
-mod compat;
 mod convert;
 mod engine;
 mod listen;
@@ -24,8 +23,6 @@ use qd_kv::Cluster;
 use qd_kv_wire::tls::Acceptor;
 
 pub use admin::{AdminCommand, MAX_LISTED_VERSIONS};
-#[allow(deprecated)]
-pub use compat::*;
 pub use engine::{EngineConfig, EngineError, KvEngine, SessionOptions};
 pub use listen::{ListenConfig, ListenError, Server};
 pub use peer_auth::Secret;

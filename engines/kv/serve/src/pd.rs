@@ -275,7 +275,7 @@ impl Frontend {
             address: address.to_owned(),
             state: 0,
             labels: Vec::new(),
-            version: qd_version::version!().to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             peer_address: address.to_owned(),
             status_address: address.to_owned(),
             start_timestamp: self.0.started,

@@ -12,7 +12,6 @@
 //! A [`Mutation`] injects a bug that the checkers must detect. A [`DiskFault`] replaces a node's disk.
 
 mod bank;
-mod compat;
 mod disk;
 mod history;
 mod isolation;
@@ -21,8 +20,6 @@ mod rng;
 mod run;
 mod serve;
 
-#[allow(deprecated)]
-pub use compat::*;
 pub use history::{Op, OpKind, is_linearizable};
 pub use rng::SimRng;
 pub use run::{DiskFault, IdentityChecks, Mutation, Plan, Report, Violation, run, run_with_disk_fault};

@@ -19,7 +19,6 @@ pub(crate) use self::open::trust;
 
 /// The reason why a store does not take part in its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum AdmissionError {
     /// The directory is empty, but the node has replicas.
     #[error(

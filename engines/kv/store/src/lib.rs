@@ -13,7 +13,6 @@
 //! A failed write disables all further writes ([`StoreError::Stopped`]), because the file's state is unknown and a
 //! retried sync may falsely succeed. The node then restarts from disk.
 
-mod compat;
 mod dir;
 mod durable;
 mod error;
@@ -28,8 +27,6 @@ mod transfer;
 mod values;
 mod watermark;
 
-#[allow(deprecated)]
-pub use compat::*;
 pub use dir::{Identity, StoreDir};
 pub use durable::DurableIndexes;
 pub use error::StoreError;

@@ -9,7 +9,6 @@
 //!
 //! Keys are in the client's form, and are encoded here ([`qd_kv_model::encode_bytes`]).
 
-mod compat;
 mod deadlock;
 mod error;
 mod gc;
@@ -23,8 +22,6 @@ mod status;
 mod step;
 mod write;
 
-#[allow(deprecated)]
-pub use compat::*;
 pub use deadlock::{Cycle, WaitGraph};
 pub use error::{Conflict, ConflictReason, TxnError};
 pub use gc::{GcBatch, collect};

@@ -25,10 +25,6 @@ impl Inlet for StoreInlet {
         InletKind::Keys
     }
 
-    fn fields() -> Schema {
-        crate::schema()
-    }
-
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> InletFuture<'_, ()> {
         let put = Command::Put {
             space: Keyspace::Versioned,

@@ -23,7 +23,6 @@ mod action;
 mod client_errors;
 mod cluster;
 mod command;
-mod compat;
 mod counter;
 mod event;
 mod inlet;
@@ -44,8 +43,6 @@ pub use command::{
     Answer, Change, ChangeStream, Command, CommandError, Entry, Expect, Keyspace, List, LogLine, Page, Reply, Row,
     Version, VersionKind,
 };
-#[allow(deprecated)]
-pub use compat::*;
 pub use counter::WatchedCounter;
 pub use event::{Event, EventKind, MAX_EVENTS, Timeline, schema};
 pub use inlet::StoreInlet;

@@ -6,7 +6,6 @@ use crate::{ClientErrors, Node, NodeId, NodeState};
 
 /// An engine's observations of a cluster. The default adds nothing to the status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Observations {
     /// The observations of each node.
     pub nodes: BTreeMap<NodeId, NodeObservations>,
@@ -24,7 +23,6 @@ pub struct Observations {
 
 /// The result of a read that needs a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum QuorumCheck {
     /// None has ended.
     #[default]
@@ -41,7 +39,6 @@ pub enum QuorumCheck {
 
 /// The meaning of a node's silence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum Silence {
     /// The node is down.
     #[default]
@@ -58,7 +55,6 @@ pub enum Silence {
 
 /// An engine's observations of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct NodeObservations {
     /// Qualifies [`NodeState::Lost`].
     pub silence: Silence,

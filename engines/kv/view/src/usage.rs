@@ -9,7 +9,6 @@ const MAX_PREFIXES: usize = 1000;
 
 /// The live keys below a prefix, or a single key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct PrefixUsage {
     /// The prefix with its final delimiter, or the key.
     pub prefix: Vec<u8>,

@@ -6,7 +6,6 @@ use qd_core::Severity;
 
 /// Whether a store accepts writes, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-#[non_exhaustive]
 pub enum CanWrite {
     /// It accepts writes to all keys.
     Yes,
@@ -33,7 +32,6 @@ impl CanWrite {
 
 /// A problem of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// The rule's stable name, such as `store-no-quorum`.
     pub rule: &'static str,
@@ -84,7 +82,6 @@ impl Problem {
 
 /// The verdict on a store. The default is that of a store that has not responded yet.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Verdict {
     /// The worst effect of any problem.
     pub can_write: CanWrite,

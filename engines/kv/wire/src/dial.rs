@@ -39,9 +39,6 @@ use tonic::{
 
 use crate::tls::{Reloading, Tls, client_config};
 
-#[allow(deprecated)]
-pub use crate::compat::UNREACHED;
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest wait for a server's decision about a client that has no certificate.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,7 +13,6 @@ pub mod tls;
 pub mod unary;
 
 pub mod batch;
-mod compat;
 pub mod fault;
 pub mod health;
 pub mod kv;
@@ -24,7 +23,5 @@ pub mod peers;
 mod routes;
 
 pub use call::{Call, Regional, call, stream};
-#[allow(deprecated)]
-pub use compat::Calls;
 pub use paging::PageSize;
 pub use routes::{Messages, MethodStats, Routes, SlowCall};

@@ -8,9 +8,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::{Address, Dialer};
 
-#[allow(deprecated)]
-pub use crate::compat::{Measures, Spread};
-
 /// Maximum response size in bytes.
 const MAX_BODY_BYTES: usize = 4 << 20;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,7 +6,6 @@ use qd_core::{Bytes, HumanDuration};
 
 /// A failure to read a store.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The location is malformed, for this reason.
     #[error("invalid Elasticsearch or OpenSearch location: {0}")]

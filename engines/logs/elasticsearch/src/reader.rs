@@ -40,7 +40,6 @@ const PARTIAL_GRACE: Duration = Duration::from_secs(600);
 
 /// A message about the documents that were read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Notice {
     /// Selected documents were left out.
     Omission(String),
@@ -52,7 +51,6 @@ pub enum Notice {
 
 /// The extent of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadMode {
     /// The present documents. The first failure ends the read.
     Once,

@@ -26,7 +26,6 @@ const DEPLOYMENT_HINTS: [&str; 4] = ["eploy", "elease ", "ollback to ", " back t
 
 /// An entry that announces a deployment.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Deployment {
     /// Its time.
     pub time: Timestamp,

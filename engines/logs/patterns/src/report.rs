@@ -17,7 +17,6 @@ const RISING_DEVIATIONS: f64 = 4.0;
 
 /// The patterns of a log.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Report {
     /// The patterns, most frequent first.
     pub patterns: Vec<PatternSummary>,
@@ -31,7 +30,6 @@ pub struct Report {
 
 /// The entries of one template. Errors, warnings and other entries are summarised separately.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct PatternSummary {
     /// The message with `<*>` for the parts that vary. It may contain control characters.
     pub template: String,
@@ -70,7 +68,6 @@ impl PatternSummary {
 
 /// The difference between a pattern's recent period and its past.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// The pattern did not occur before.
     New,

@@ -52,7 +52,6 @@ fn read_varint(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
 
 /// A number that may be approximate.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Estimate {
     /// The number.
     pub value: f64,

@@ -18,7 +18,6 @@ const MIN_TYPE_PERCENT: u64 = 90;
 
 /// The type of a field's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ValueKind {
     /// Any other values, or a mix of types.
     Text,
@@ -52,7 +51,6 @@ impl ValueKind {
 
 /// The values of one field.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct FieldSummary {
     /// The field's name.
     pub name: String,
@@ -70,7 +68,6 @@ pub struct FieldSummary {
 
 /// All fields of some entries, including `level` and `source`.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Overview {
     /// The number of entries.
     pub entries: u64,

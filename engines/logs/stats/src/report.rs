@@ -11,7 +11,6 @@ use crate::{Dimension, Estimate, PATTERN, Stats, StatsQuery, filter_term};
 
 /// The measured values of some entries, in the report's [`Dimension`].
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Percentiles {
     /// The number of entries that have a value.
     pub count: u64,
@@ -29,7 +28,6 @@ pub struct Percentiles {
 
 /// The statistics of some entries.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Metrics {
     /// The number of entries.
     pub count: u64,
@@ -45,7 +43,6 @@ pub struct Metrics {
 
 /// One group of entries.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ReportRow {
     /// The start of its time bucket.
     pub time: Option<Timestamp>,
@@ -57,7 +54,6 @@ pub struct ReportRow {
 
 /// The column by which rows are ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SortBy {
     /// The number of entries.
     Count,
@@ -94,7 +90,6 @@ impl std::str::FromStr for SortBy {
 
 /// The answer to a [`StatsQuery`].
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Report {
     /// The groups, by time and then largest first.
     pub rows: Vec<ReportRow>,

@@ -23,7 +23,6 @@ pub(crate) const SEPARATOR: char = '\0';
 /// The statistics to compute.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StatsQuery {
     /// The fields to group by, which may include `level`, `source`, `format` and [`PATTERN`].
     pub by: Vec<String>,
@@ -41,7 +40,6 @@ pub struct StatsQuery {
 
 /// An invalid part of a query.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum QueryError {
     /// The width of time buckets.
     #[error("expected a duration from 1ms to 1000w, such as 1m")]

@@ -10,7 +10,6 @@ use crate::Distribution;
 /// The kind of a measured value. Values of different kinds are never mixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Dimension {
     /// Numbers without a known unit.
     Number,

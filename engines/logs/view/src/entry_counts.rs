@@ -4,7 +4,6 @@ use crate::view::View;
 
 /// The numbers of entries among the lines that are indexed and evaluated so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EntryCounts {
     /// The entries of all sources.
     pub total: u64,

@@ -23,7 +23,6 @@ const MAX_TERMS: usize = 12;
 
 /// The number of entries that one term matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TermCount {
     /// The term as typed.
     pub text: String,
@@ -37,7 +36,6 @@ pub struct TermCount {
 
 /// The counts that explain why no entry passes the filters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TermCounts {
     /// The number of entries that were examined.
     pub entries: u64,

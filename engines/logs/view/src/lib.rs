@@ -52,7 +52,6 @@
 //! Lines are parsed by `qd-logs-entry`. Its [`Scanner`] reads entries from text in memory, without a view.
 
 mod block;
-mod compat;
 mod context_secrets;
 mod copy;
 mod decoding;
@@ -114,8 +113,6 @@ mod view;
 mod walk;
 mod work;
 
-#[allow(deprecated)]
-pub use compat::{Piece, Stance};
 pub use encode::EntryEncoder;
 pub use entry_counts::EntryCounts;
 pub use entry_rows::{EntryJoiner, EntryRows};

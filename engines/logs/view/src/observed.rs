@@ -21,7 +21,6 @@ pub struct ObservedFilter {
 
 /// A comparison that a filter could not make. Such entries did not match.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilterProblem {
     /// The message, with an example and the fix.
     pub message: String,

@@ -12,7 +12,6 @@ use qd_ssh::{has_wildcard, quote_glob};
 
 /// The time zone of a host.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct HostZone {
     /// The zone of times that name none.
     pub zone: TimeZone,

@@ -25,7 +25,6 @@ pub fn read_head(path: &Path) -> Vec<u8> {
 
 /// The position of a [`Tail`] in a file.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TailPosition {
     /// The source's ID.
     pub source: u32,

@@ -13,7 +13,6 @@ const MAX_IDS: usize = 64;
 
 /// The request IDs and trace IDs of one request. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RequestIds {
     ids: Vec<String>,
     /// Whether a limit may have left out further IDs.

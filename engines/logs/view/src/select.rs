@@ -21,7 +21,6 @@ const END_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The entries to visit. The default is all that pass the filters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// Starts with the last N matches.
     pub tail: Option<usize>,
@@ -44,7 +43,6 @@ impl Selection {
 
 /// An entry of a [`Selection`].
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SelectedEntry<'a> {
     /// All its rows so far.
     pub rows: &'a EntryRows,

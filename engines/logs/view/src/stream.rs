@@ -25,7 +25,6 @@ type Visitor<'a> = &'a mut dyn FnMut(&Row) -> Result<bool>;
 
 /// The entries that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scope {
     /// Those that pass the filters.
     Matching,

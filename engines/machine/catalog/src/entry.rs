@@ -2,10 +2,7 @@
 
 use qd_core::Severity;
 use qd_diagnosis::Endpoint;
-use qd_host_model::{
-    evidence::{ErrorClass, ErrorMessage, UpstreamReport},
-    with_fields,
-};
+use qd_host_model::evidence::{ErrorClass, ErrorMessage, UpstreamReport};
 use qd_logs_exception::{Exception, Language, Throwable};
 use qd_redact::Redactor;
 
@@ -20,7 +17,6 @@ const MAX_SECRET_SUFFIX_BYTES: usize = 16;
 
 /// A log entry as one line, with its meaning.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ClassifiedEntry {
     /// The line, and the address and path that it names. Only the known values of secrets are redacted.
     pub message: ErrorMessage,
@@ -98,7 +94,7 @@ impl Catalog {
         let (class, own) = (meaning.class, proxies::own_words(&text));
         let is_network = matches!(class, Lookup | Certificate | Refused | Unreachable | TimedOut | Reset);
         let failed = meaning.has(Tag::UpstreamFailure).then_some(UpstreamReport::Failed);
-        let mut message = with_fields!(ErrorMessage {
+        let mut message = ErrorMessage {
             class,
             phrase: meaning.phrase,
             address: targets::address(own),
@@ -111,7 +107,8 @@ impl Catalog {
             exception_group: exception.map(|found| found.group().into()),
             is_client_fault,
             text,
-        });
+            ..ErrorMessage::default()
+        };
         match proxies::upstream(entry).unwrap_or_default() {
             upstream if relayed.is_some() => {
                 // Addresses and paths are looked up as the log's writer sees them, and with its user.

@@ -183,7 +183,6 @@ pub fn exit_reason(lines: &[&LogLine]) -> Option<LogLine> {
 
 #[cfg(test)]
 mod tests {
-    use qd_host_model::with_fields;
 
     use super::*;
 
@@ -225,12 +224,11 @@ mod tests {
             ),
             ("E no cache|I Stopped accepting connections", Some("no cache")),
         ] {
-            let lines = Vec::from_iter(log.split('|').map(|line| {
-                with_fields!(LogLine {
-                    is_error: line.starts_with('E'),
-                    is_severe_warning: line.starts_with('W'),
-                    message: Catalog::current().read_entry(None, None, &line[2..]).message
-                })
+            let lines = Vec::from_iter(log.split('|').map(|line| LogLine {
+                is_error: line.starts_with('E'),
+                is_severe_warning: line.starts_with('W'),
+                message: Catalog::current().read_entry(None, None, &line[2..]).message,
+                ..LogLine::default()
             }));
             let reason = exit_reason(&since_ready(&lines));
             assert_eq!(reason.map(|line| line.message.text).as_deref(), expected);

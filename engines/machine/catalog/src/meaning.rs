@@ -10,7 +10,6 @@ macro_rules! tags {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
         /// One thing that a log entry means. An entry may have several, or none.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Tag {
             $($(#[$doc])* $variant,)*
         }
@@ -172,7 +171,6 @@ impl Tags {
 
 /// The effect of a line on a state of a key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StateChange {
     /// The line counts towards the state.
     Begins,
@@ -184,7 +182,6 @@ pub enum StateChange {
 
 /// The meaning of a log entry.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Meaning {
     /// The kind of failure that its words describe, also if its level denies a failure.
     pub class: ErrorClass,

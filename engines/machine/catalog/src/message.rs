@@ -57,7 +57,6 @@ const STATES: &[(&str, StoreFault)] = &[
 
 /// A kind of text that gives the position of something in a message, rather than a meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Marker {
     /// Precedes the standard error of an upstream in a proxy's message.
     Relay,

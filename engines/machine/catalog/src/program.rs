@@ -10,7 +10,6 @@ use crate::{
 
 /// The type of a program, which decides what can be opened on it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ProgramKind {
     /// An etcd server.
     Etcd,
@@ -51,7 +50,6 @@ impl ProgramKind {
 
 /// A part that a program plays for others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// A command interpreter.
     Shell,
@@ -134,7 +132,6 @@ pub(crate) struct ProcessName {
 
 /// A setting that limits how much a server does at once.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct LimitSetting {
     /// Its spellings as an option, a key or a variable. The first is the one to show.
     pub names: Vec<String>,
@@ -146,7 +143,6 @@ pub struct LimitSetting {
 
 /// The data that a program keeps only in memory, and so loses at a restart.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct VolatileData {
     /// The words that follow "loses", such as `all its keys`.
     pub description: String,
@@ -197,7 +193,6 @@ pub struct TrialStart {
 
 /// A program of the catalogue. In each list, the entries of users' files come first.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Program {
     /// The name of the product, such as `postgresql`.
     pub name: String,

@@ -11,7 +11,6 @@ const MAX_LINKS: usize = 40;
 
 /// The treatment of a directory such as /tmp, in which everyone can create entries but only replace their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StickyDirectories {
     /// Only its owner counts as a writer.
     Accept,

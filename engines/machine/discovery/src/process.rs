@@ -12,7 +12,6 @@ const SIGNAL_OPERATION: &str = "signal";
 
 /// A failure to access a process.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The process has ended. Its pid may belong to another one now.
     #[error("process {0} has exited")]

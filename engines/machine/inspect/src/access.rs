@@ -28,7 +28,6 @@ const MAX_ACL_BYTES: usize = 4096;
 
 /// A way to use a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Reading a file, or listing a directory.
     Read,
@@ -50,7 +49,6 @@ impl Access {
 
 /// The identity by which the kernel checks a process's access to files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credentials {
     /// The user ID for file access.
     pub uid: u32,
@@ -120,7 +118,6 @@ impl Acl {
 
 /// The owner, mode and ACL of one file.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Permissions {
     /// The owner.
     pub uid: u32,
@@ -237,7 +234,6 @@ impl Permissions {
 
 /// The component of a path that refuses a user.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Denial {
     /// The path itself, or a directory on the way to it.
     pub component: PathBuf,
@@ -249,7 +245,6 @@ pub struct Denial {
 
 /// The likely reason why a process was refused a path, when the access that it tried is unknown.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Obstacle {
     /// The first directory that it may not enter, or else the last component that exists.
     pub component: PathBuf,

@@ -17,7 +17,6 @@ const V2_MOUNT_POINTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 
 /// A line of /proc/PID/cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Membership<'a> {
     /// The hierarchy's controllers, separated by commas. Version 2 has none.
     pub controllers: &'a str,

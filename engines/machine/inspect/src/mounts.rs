@@ -11,7 +11,6 @@ use crate::{fields::lossy, kernel::PROCFS};
 
 /// A line of a mount table.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Mount {
     /// The kernel's ID of it.
     pub id: u64,

@@ -275,7 +275,6 @@ impl ProcessDir {
 
 /// The open directory of a process. The kernel keeps it bound to that process, even if its pid is reused.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PinnedProcess {
     /// The pid and start time.
     pub id: ProcessId,

@@ -12,7 +12,6 @@ const MAX_MESSAGES: usize = 20_000;
 
 /// A network interface.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Link {
     /// The kernel's index of it.
     pub index: u32,
@@ -34,7 +33,6 @@ pub struct Link {
 
 /// The way that a packet to one address takes.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Route {
     /// Whether the address is in this namespace.
     pub is_local: bool,
@@ -48,7 +46,6 @@ pub struct Route {
 
 /// A queueing discipline that delays or limits traffic.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Qdisc {
     /// `netem`, `tbf` or `htb`.
     pub kind: String,

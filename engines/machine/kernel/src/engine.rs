@@ -48,7 +48,6 @@ impl EntryBuffer {
 
 /// The state of a followed log.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// Identifies the run. Entry IDs start again after a restart.
     pub run: Option<Instant>,

@@ -43,7 +43,6 @@ const REPORT_KINDS: &str = "oops bug warning gpf panic oom hung-task soft-lockup
 
 /// One line of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Line {
     /// The original text before the message, such as a timestamp.
     pub prefix: String,

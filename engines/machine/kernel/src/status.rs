@@ -17,7 +17,6 @@ const MAX_MODULES: usize = 4096;
 
 /// A loaded module. A log reveals only its name, its taint flags and sometimes that it has Rust code.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Module {
     /// The name.
     pub name: String,
@@ -82,7 +81,6 @@ impl Fields for Module {
 
 /// The facts about a kernel, either from its machine or from its log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KernelStatus {
     /// The release, as `uname -r` prints it.
     pub release: Option<String>,

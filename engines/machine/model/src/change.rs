@@ -34,7 +34,6 @@ const SHARED_DIRECTORIES: &str = "default sysconfig conf.d init.d pam.d opt syst
 
 /// The type of a [`Change`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum ChangeKind {
     /// A package was installed, upgraded or removed.
     Package,
@@ -82,7 +81,6 @@ impl ChangeKind {
 
 /// A change of the machine. Changes are ordered by time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Change {
     /// When it happened.
     pub time: Timestamp,

@@ -6,7 +6,6 @@ use crate::ProcessId;
 
 /// The further readings of one sample. Points in time are durations since boot.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct SampleDetails {
     /// The resident memory of each process, without mapped files and shared memory.
     pub anonymous_memory: BTreeMap<ProcessId, u64>,
@@ -32,7 +31,6 @@ pub struct SampleDetails {
 
 /// The scheduling of a process's threads over the last few seconds, in seconds per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CpuDelay {
     /// The time on a CPU.
     pub running: f64,
@@ -42,7 +40,6 @@ pub struct CpuDelay {
 
 /// A counter in a cgroup's events file.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct EventCount {
     /// The events since the cgroup was created.
     pub total: u64,
@@ -52,7 +49,6 @@ pub struct EventCount {
 
 /// The limits of a cgroup that delay or refuse work without ending a process.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CgroupDetails {
     /// `memory.high`, above which allocations are throttled.
     pub memory_high: Option<u64>,
@@ -64,7 +60,6 @@ pub struct CgroupDetails {
 
 /// The properties of a systemd unit that explain a failure.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct UnitDetails {
     /// The command that failed. systemd forgets it when the unit starts again.
     pub failure: Option<CommandFailure>,
@@ -88,7 +83,6 @@ pub struct UnitDetails {
 
 /// A failed command of a unit. Its arguments are left out, since they can contain secrets.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CommandFailure {
     /// The setting, such as `ExecStartPre`.
     pub setting: String,
@@ -102,7 +96,6 @@ pub struct CommandFailure {
 
 /// The evidence that a file system should not be read-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadOnlyCause {
     /// It refuses writes below a writable mount, as it does after an error.
     Failed,
@@ -114,7 +107,6 @@ pub enum ReadOnlyCause {
 
 /// A steady rise in the use of a file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct FillTrend {
     /// Bytes or inodes per second.
     pub rate: f64,
@@ -126,7 +118,6 @@ pub struct FillTrend {
 
 /// A file that grows, or a directory that gains files.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct GrowingFile {
     /// The path, as its writers see it. That of a directory ends with `/`.
     pub path: String,

@@ -20,21 +20,8 @@ use crate::{Change, Process, Socket, details::SampleDetails};
 /// The time over which errors are counted.
 pub const ERROR_WINDOW: Duration = Duration::from_secs(60);
 
-/// Builds a non-exhaustive struct from some of its fields, with defaults for the others.
-#[macro_export]
-macro_rules! with_fields {
-    ($type:ty { $($field:ident $(: $value:expr)?),+ $(,)? }) => {{
-        let mut built = <$type>::default();
-        $(built.$field = $crate::with_fields!(@value $field $($value)?);)+
-        built
-    }};
-    (@value $field:ident) => { $field };
-    (@value $field:ident $value:expr) => { $value };
-}
-
 /// The input of the rules beside a sample.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Evidence {
     /// Whether the sample has only some of the machine's processes. Findings are then limited to those.
     pub is_scoped: bool,
@@ -80,7 +67,6 @@ impl Evidence {
 
 /// The kind of failure that a message describes. Of several in one message, the earliest variant counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum ErrorClass {
     /// `EADDRINUSE`.
     AddressInUse,
@@ -139,7 +125,6 @@ impl ErrorClass {
 
 /// An error message, and what it names.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ErrorMessage {
     /// One line: the message, and the cause in its stack trace.
     pub text: String,
@@ -165,7 +150,6 @@ pub struct ErrorMessage {
 
 /// A line of source code, as a log names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SourceLine {
     /// The path or name of the file.
     pub file: String,
@@ -184,7 +168,6 @@ impl SourceLine {
 
 /// The kind of message that a proxy logs about an upstream.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum UpstreamReport {
     /// The upstream at this endpoint wrote the message. The endpoint's namespace is not filled in.
     Relayed(Endpoint),
@@ -201,7 +184,6 @@ pub enum UpstreamReport {
 
 /// Errors of one template.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ErrorPattern {
     /// The most recent one.
     pub example: ErrorMessage,
@@ -225,7 +207,6 @@ pub struct ErrorPattern {
 
 /// An entry at the end of a log.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct LogLine {
     /// When it was written.
     pub time: Timestamp,
@@ -239,7 +220,6 @@ pub struct LogLine {
 
 /// The origin of a [`Log`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LogOrigin {
     /// A file that the processes have open, their journal, or their container's output.
     #[default]
@@ -254,7 +234,6 @@ pub enum LogOrigin {
 
 /// The recent past of one program's log.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Log {
     /// How it was found.
     pub origin: LogOrigin,
@@ -282,7 +261,6 @@ pub struct Log {
 
 /// A network namespace in which something fails or waits.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Network {
     /// Its inode, unless it is the sampler's.
     pub namespace: Option<u64>,
@@ -296,7 +274,6 @@ pub struct Network {
 
 /// A file lock that another process wants.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct FileLock {
     /// The file's path, or its inode if the path is hidden.
     pub path: String,
@@ -312,7 +289,6 @@ pub struct FileLock {
 
 /// The owner and mode of a path that a process cannot use.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct PathAccess {
     /// The path in the error.
     pub requested: String,
@@ -328,7 +304,6 @@ pub struct PathAccess {
 
 /// Facts about a process that fails or waits.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ProcessContext {
     /// The inode of its network namespace, unless that is the sampler's.
     pub namespace: Option<u64>,
@@ -344,7 +319,6 @@ pub struct ProcessContext {
 
 /// The state that a server shows in the title of a session's process.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct SessionState {
     /// The process.
     pub pid: u32,
@@ -360,7 +334,6 @@ pub struct SessionState {
 
 /// Sockets, locks and processes that wait.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Waits {
     /// The examined network namespaces.
     pub networks: Vec<Network>,
@@ -378,7 +351,6 @@ pub struct Waits {
 
 /// A certificate that a server has open or names in its configuration.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Certificate {
     /// The server.
     pub pid: u32,
@@ -396,7 +368,6 @@ pub struct Certificate {
 
 /// The kernel's recent errors about one device or table.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct KernelError {
     /// The device or table.
     pub subject: String,
@@ -414,7 +385,6 @@ pub struct KernelError {
 
 /// The addresses in the arguments and configuration of a unit or process.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ConfiguredAddresses {
     /// The unit.
     pub unit: Option<String>,
@@ -428,7 +398,6 @@ pub struct ConfiguredAddresses {
 
 /// Facts that rarely change.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The servers' certificates.
     pub certificates: Vec<Certificate>,

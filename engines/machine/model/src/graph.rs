@@ -19,7 +19,6 @@ const MAX_WORKER_DEPTH: usize = 4;
 
 /// The connections from one program to one address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Edge {
     /// The client's name, `remote clients`, or `unknown process` if the socket's owner is hidden.
     pub client: String,

@@ -9,7 +9,6 @@ use crate::evidence::Log;
 
 /// The state of an examined service or job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServiceState {
     /// It runs, has finished its work, or waits for its trigger.
     Healthy,
@@ -26,7 +25,6 @@ pub enum ServiceState {
 
 /// A service's state, with the evidence of its last run.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Postmortem {
     /// The service, or the dependency that keeps it down.
     pub entity: Entity,

@@ -4,7 +4,6 @@ use qd_core::Timestamp;
 
 /// An abnormal state of etcd, Redis or Valkey.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum StoreFault {
     /// An etcd member starts elections, and none has a winner.
     #[default]
@@ -31,7 +30,6 @@ pub enum StoreFault {
 
 /// A state that the log of a running store has entered and not left.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoggedStoreFault {
     /// The state.
     pub fault: StoreFault,

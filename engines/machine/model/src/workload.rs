@@ -15,7 +15,6 @@ const MAX_STEP_TIME: Duration = Duration::from_secs(60);
 
 /// A container of Docker, Podman or qd.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Container {
     /// The full ID.
     pub id: String,
@@ -73,7 +72,6 @@ pub struct Container {
 
 /// A file or directory of the host that is mounted in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Volume {
     /// The path on the host.
     pub source: String,

@@ -12,7 +12,6 @@ const CONTAINER_PREFIX: &str = "container:";
 
 /// The way in which a name fits a service, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum NameMatch {
     /// The name of its unit, container, Compose service or supervised program, or the ID of its container.
     Exact,
@@ -28,7 +27,6 @@ pub enum NameMatch {
 
 /// The reason why a name selects no service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SelectError {
     /// No service has the name.
     #[error("service `{0}` not found")]

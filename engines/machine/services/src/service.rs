@@ -12,7 +12,6 @@ use crate::{Server, ServiceKind, Work, display_name, main_process, servers, sett
 
 /// A unit, container or program, which may be dead. A port whose owner is hidden is a service named `port N`.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Service {
     /// The subject of the facts about it.
     pub entity: Entity,
@@ -44,7 +43,6 @@ pub struct Service {
 
 /// The other end of a service's calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Peer {
     /// The name to show: that of the service or program, or else the address.
     pub name: String,
@@ -60,7 +58,6 @@ pub struct Peer {
 
 /// A process of a service that is no worker of another one.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Instance {
     /// The process.
     pub process: Arc<Process>,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 /// The origin of a [`Figure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum WorkSource {
     /// The eBPF probe.
     Probe,
@@ -34,7 +33,6 @@ impl WorkSource {
 
 /// A measured value with its source.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Figure<T> {
     /// The value.
     pub value: T,
@@ -51,7 +49,6 @@ impl<T> Figure<T> {
 
 /// The counts of a source that recognises both successes and failures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outcomes {
     /// The requests or tasks that succeeded.
     pub succeeded: u64,
@@ -61,7 +58,6 @@ pub struct Outcomes {
 
 /// The requests, messages or tasks that a service handles. `None` is unknown, and is never shown as zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Work {
     /// Their number per second.
     pub rate: Option<Figure<f64>>,

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_diagnosis::{Endpoint, build};
+use qd_diagnosis::Endpoint;
 use qd_host_model::{Process, Protocol, Sample, SocketState, evidence::LogOrigin};
 use qd_host_sampler::{Sampler, SamplerConfig};
 use qd_inspect::{ProcessDir, config::nginx};
@@ -337,13 +337,12 @@ impl Discovery {
             let logs = Vec::from_iter(
                 configured_logs(entity, &settings.launches, sample)
                     .into_iter()
-                    .map(|log| {
-                        build!(LogFile {
-                            path: format!("{}{}", log.root, log.path),
-                            label: log.path,
-                            origin: log.origin,
-                            writers: vec![Arc::clone(main)],
-                        })
+                    .map(|log| LogFile {
+                        path: format!("{}{}", log.root, log.path),
+                        label: log.path,
+                        origin: log.origin,
+                        writers: vec![Arc::clone(main)],
+                        ..LogFile::default()
                     }),
             );
             let is_named = |log: &LogFile| log.origin == LogOrigin::Attached;
@@ -497,7 +496,12 @@ mod tests {
             (99, Role::Client, 5432, None),
         ] {
             let server = Some(Address::Tcp(([127, 0, 0, 1], port).into()));
-            let observed = build!(ObservedOperation { pid, role, server });
+            let observed = ObservedOperation {
+                pid,
+                role,
+                server,
+                ..ObservedOperation::default()
+            };
             assert_eq!(
                 inventory().attribute(&observed, |pid| (pid == 20).then_some(10)),
                 expected,
@@ -520,7 +524,11 @@ mod tests {
 
     #[test]
     fn plaintext_without_an_address_belongs_to_its_process() {
-        let observed = build!(ObservedOperation { pid: 11, is_tls: true });
+        let observed = ObservedOperation {
+            pid: 11,
+            is_tls: true,
+            ..ObservedOperation::default()
+        };
         assert_eq!(inventory().attribute(&observed, |_| None), Some("b"));
     }
 
@@ -532,10 +540,11 @@ mod tests {
                 ..Process::default()
             })
         };
-        let log = build!(LogFile {
+        let log = LogFile {
             origin: LogOrigin::Attached,
-            writers: vec![process(10), process(11)]
-        });
+            writers: vec![process(10), process(11)],
+            ..LogFile::default()
+        };
         let mut inventory = inventory();
         inventory.add_logs(&[log], &BTreeSet::new(), None);
         let shared = Vec::from_iter(

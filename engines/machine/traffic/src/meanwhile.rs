@@ -19,7 +19,6 @@ const MAX_SHAPE_BYTES: usize = 300;
 
 /// The calls of one shape to one server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CallGroup {
     /// See [`Request::shape`]. It is not redacted.
     pub shape: String,
@@ -41,7 +40,6 @@ pub struct CallGroup {
 
 /// A reason why calls may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CallGap {
     /// The probe paused or lost events.
     Sampled,
@@ -53,7 +51,6 @@ pub enum CallGap {
 
 /// The calls that a service began during one request. Nothing proves that they were made for it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Meanwhile {
     /// The groups that took the most time or failed, in the order of their starts.
     pub calls: Vec<CallGroup>,

@@ -32,7 +32,6 @@ pub type FoldPath = fn(&str) -> String;
 
 /// The settings of [`run`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MonitorConfig {
     /// Whether the probe may be loaded.
     pub may_trace: bool,
@@ -50,7 +49,6 @@ pub struct MonitorConfig {
 
 /// The services whose requests are emitted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Watch {
     /// No service.
     #[default]
@@ -63,7 +61,6 @@ pub enum Watch {
 
 /// A command to the monitor.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Control {
     /// Restarts the idle timeout.
     KeepAlive,
@@ -73,7 +70,6 @@ pub enum Control {
 
 /// An output of the monitor.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Event {
     /// The state after the first scan, at the start of the measurement, and then each second.
     Status(Status),

@@ -32,7 +32,6 @@ const REDIS_FAULTS: [&str; 8] = [
 
 /// A request and its response. Its texts are not redacted, except for services' secrets in a gRPC status.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Request {
     /// The [own name](crate::ServiceInfo::own_name) of the service that received or sent it.
     pub service: String,

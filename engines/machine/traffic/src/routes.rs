@@ -18,7 +18,6 @@ const MAX_LISTED_ROUTES: usize = 200;
 
 /// The requests of the last 30 seconds with one shape and one status.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RouteStats {
     /// See [`Request::shape`].
     pub shape: String,

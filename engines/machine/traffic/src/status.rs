@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Condition, Endpoint, Entity, EntityKind, Role, build, text};
+use qd_diagnosis::{Condition, Endpoint, Entity, EntityKind, Role, text};
 use qd_probe_protocols::Protocol;
 use qd_services::{Service, Services};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,6 @@ use crate::{Request, RouteStats, ledger::FAILURE_SECONDS, request::LOGGED_ERROR}
 
 /// The metrics of a set of requests.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Metrics {
     /// The number of requests in the time that was observed.
     pub requests: u64,
@@ -38,7 +37,6 @@ pub struct Metrics {
 
 /// The requests with one path or statement shape.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShapeStats {
     /// See [`Request::shape`].
     pub shape: String,
@@ -50,7 +48,6 @@ pub struct ShapeStats {
 
 /// The origin of a service's metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Source {
     /// The eBPF probe.
     Probe,
@@ -71,7 +68,6 @@ impl Source {
 
 /// A program that listens, or an access log that belongs to no single one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServiceInfo {
     /// Identifies it, also across a restart.
     pub key: String,
@@ -142,7 +138,6 @@ impl ServiceInfo {
 
 /// A service and its traffic.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServiceStatus {
     /// The service.
     pub info: ServiceInfo,
@@ -196,7 +191,7 @@ impl ServiceStatus {
         if cause == LOGGED_ERROR {
             return None;
         }
-        let condition = build!(Condition {
+        let condition = Condition {
             rule: "requests-failing".to_owned(),
             key: info.key.clone(),
             service_name: Some(info.name.clone()),
@@ -213,14 +208,14 @@ impl ServiceStatus {
             impact: Some(text!("{subject} answers {}", cause)),
             advice: Some(text!("Next: qd why pid:{}", info.pid?)),
             endpoint: info.addresses.first().map(|address| Endpoint::Tcp(*address, None)),
-        });
+            ..Condition::default()
+        };
         Some((info.entity.clone()?, condition))
     }
 }
 
 /// The state of the probe.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ProbeState {
     /// It has not been loaded yet.
     #[default]
@@ -239,7 +234,6 @@ pub enum ProbeState {
 
 /// The traffic of all services.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Status {
     /// The time of the snapshot.
     pub time: Timestamp,

@@ -5,7 +5,6 @@
 //! and [`FramingEncoderConfig`]). Both work on whole batches and avoid building values where the result is the same. An
 //! invalid event is reported without affecting the others.
 
-mod compat;
 pub mod compression;
 pub mod confine;
 pub mod decode;
@@ -18,8 +17,6 @@ pub mod native;
 pub mod template;
 mod yearless;
 
-#[allow(deprecated)]
-pub use compat::{Decoded, Encoded};
 pub use compression::{Compression, CompressionLevel, StreamCompression};
 pub use confine::{ConfineError, Confinement, ConfinementError, PathConfinement};
 pub use decode::{

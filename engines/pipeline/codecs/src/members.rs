@@ -14,9 +14,6 @@ use qd_os::input::fill_at;
 
 use crate::StreamCompression;
 
-#[allow(deprecated)]
-pub use crate::compat::{Whole, whole};
-
 /// The size of our gzip header: 10 fixed bytes, 2 of extra length, 4 of subfield ID and length, 4 of member length.
 const HEADER_LEN: usize = 20;
 

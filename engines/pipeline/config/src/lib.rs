@@ -8,7 +8,6 @@
 //! components into a [`Graph`]. [`Files::render`] displays an error with its source line.
 
 pub mod common;
-mod compat;
 mod draft;
 mod ignored;
 mod interpolate;
@@ -19,8 +18,6 @@ mod schema;
 mod secrets;
 mod unexpanded;
 
-#[allow(deprecated)]
-pub use compat::{LoadFailed, Loaded};
 pub use load::{
     ConfigPath, DEFAULT_DATA_DIR, DEFAULT_PATH, Interpolation, LoadError, LoadOptions, LoadedConfig, load, load_text,
 };

@@ -32,7 +32,6 @@ const MIN_INDEX: isize = -1_000;
 
 /// A limit that an input exceeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LimitError {
     /// The subject and the number of levels it may have.
     #[error("{0} is nested deeper than the limit of {1} levels")]

@@ -16,9 +16,6 @@ use vrl::path::OwnedValuePath;
 
 use crate::{Batch, DeadLetter, EventKind, Finalizers, InternalLog, Telemetry};
 
-#[doc(hidden)]
-pub use crate::compat::Closed;
-
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

@@ -14,9 +14,6 @@ use vrl::value::ObjectMap;
 
 use crate::Value;
 
-#[doc(hidden)]
-pub use crate::compat::Declined;
-
 /// Offsets from this value up refer to the arena instead of the input block.
 const ARENA_BASE: u32 = 1 << 31;
 

@@ -11,7 +11,6 @@
 pub mod batch;
 mod blocking;
 pub mod catalog;
-mod compat;
 pub mod component;
 pub mod dead;
 pub mod docs;
@@ -29,8 +28,6 @@ mod zones;
 pub use batch::{Batch, EventKind, Line, Lines, LogBatch, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Origin, Rows};
 pub use blocking::blocking;
 pub use catalog::{Catalog, Entry};
-#[doc(hidden)]
-pub use compat::{Closed, Declined};
 pub use component::{
     BoxFuture, BuildError, BuiltSink, ComponentError, Context, Globals, Inlet, InputKinds, LogSchema, Outlet,
     OutputPort, PipelineClosed, ProxySettings, Resource, Shutdown, Sink, SinkConfig, SinkInput, Source, SourceConfig,

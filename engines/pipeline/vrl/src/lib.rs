@@ -5,7 +5,6 @@
 //! result. [`transforms`] holds the components and [`catalog`] lists them. This crate must not depend on how components
 //! are connected.
 
-mod compat;
 pub mod condition;
 pub mod enrichment;
 pub mod fast;

@@ -89,7 +89,6 @@ impl Drop for LargeBody {
 
 /// A handle to the memory of a large stored body.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct BodyPages(Arc<LargeBody>);
 
 impl BodyPages {

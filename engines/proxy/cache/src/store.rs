@@ -77,7 +77,6 @@ pub(crate) struct State {
 
 /// The size of a cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// Stored responses.
     pub entries: usize,

@@ -10,7 +10,6 @@ use crate::value;
 /// The settings of a route's HTTP cache.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CacheConfig {
     /// Bytes of memory for entries and for responses that are being stored. The default is 64 MiB.
     #[serde(deserialize_with = "capacity")]
@@ -61,7 +60,6 @@ fn capacity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error>
 /// A content coding that the proxy can apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ContentCoding {
     /// Zstandard.
     Zstd,
@@ -72,7 +70,6 @@ pub enum ContentCoding {
 /// The settings of a route's response compression.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CompressionConfig {
     /// The codings on offer. The first wins among those that the client weights equally.
     #[serde(deserialize_with = "encodings")]

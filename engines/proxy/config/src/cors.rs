@@ -6,7 +6,6 @@ use serde::{Deserialize, Deserializer};
 /// A policy for cross-origin requests. In each list, `*` stands for everything.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Cors {
     /// Origins such as `https://app.example` and `https://*.example:8443`.
     #[serde(deserialize_with = "origins")]

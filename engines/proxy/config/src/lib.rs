@@ -11,7 +11,6 @@ mod cache;
 mod check;
 mod check_access;
 mod cluster;
-mod compat;
 mod cors;
 mod filter;
 mod gateway;
@@ -35,8 +34,6 @@ pub use cluster::{
     Balance, Check, CheckKind, Cluster, ClusterTimeouts, ClusterTls, Endpoint, HashOn, Pool, SendPreamble,
     UpstreamProtocol, Verify,
 };
-#[allow(deprecated)]
-pub use compat::{Failed, Found, Loaded, Served, Short, Speaks};
 pub use cors::Cors;
 pub use filter::{Direct, Filter, HeaderEdit, HeaderValue, Mirror, PathEdit, Redirect, Rewrite};
 pub use lenient_router::LenientRouter;

@@ -18,7 +18,6 @@ use crate::{Address, Cluster, Config, Endpoint, Mode, Protocol, Route, address::
 
 /// A Worker that serves requests inside the proxy.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Worker {
     /// The name that routes refer to.
     pub name: String,
@@ -66,7 +65,6 @@ impl fmt::Debug for Worker {
 /// The resources that a Worker may use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct WorkerLimits {
     /// CPU time per request; default: the project's `limits.cpu_ms`, else 1 s.
     #[serde(deserialize_with = "value::some_duration")]

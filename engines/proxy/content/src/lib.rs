@@ -4,7 +4,6 @@
 //! bytes. Bodies are untrusted and often truncated, so nesting and output are bounded and nothing panics. A body that
 //! does not parse falls back to a simpler view, and finally to hex.
 
-mod compat;
 mod decode;
 mod export;
 mod form;
@@ -20,8 +19,6 @@ mod text;
 mod view;
 mod websocket;
 
-#[allow(deprecated)]
-pub use compat::{COVER, Decoded, Stopped};
 pub use decode::{DecodedBody, MAX_ENCODINGS, StopReason, decode};
 pub use export::{RedactedBody, redact_body};
 pub use out::{Limits, escape};

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use qd_core::Mono;
 
-#[allow(deprecated)]
-pub use crate::compat::Turn;
 use crate::rng::Rng;
 use crate::time::{after, nanos};
 

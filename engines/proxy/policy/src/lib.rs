@@ -21,7 +21,6 @@ pub mod breaker;
 pub mod budget;
 pub mod cause;
 pub mod class;
-mod compat;
 pub mod deadline;
 pub mod ewma;
 pub mod fault;
@@ -41,8 +40,6 @@ pub use breaker::{BackoffConfig, Breaker, BreakerConfig, BreakerState, Permit, R
 pub use budget::{Budget, BudgetConfig};
 pub use cause::Cause;
 pub use class::{Class, GrpcCode};
-#[allow(deprecated)]
-pub use compat::{Dice, Room, Seat, dice};
 pub use deadline::{Deadline, Timeouts};
 pub use ewma::{EwmaConfig, PeakEwma};
 pub use fault::{Fault, FaultAction, FaultSet};

@@ -7,8 +7,6 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
-#[allow(deprecated)]
-pub use crate::compat::Refused;
 use qd_core::Mono;
 
 /// A rate and burst size.

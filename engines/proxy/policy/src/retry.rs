@@ -10,8 +10,6 @@ use qd_core::Mono;
 
 use crate::budget::Budget;
 use crate::class::GrpcCode;
-#[allow(deprecated)]
-pub use crate::compat::Ended;
 use crate::deadline::Deadline;
 use crate::rng::Rng;
 use crate::time::nanos;

@@ -1,8 +1,5 @@
 //! A small seeded RNG: SplitMix64 (Steele, Lea, Flood 2014). It is for balancing and jitter, never for security.
 
-#[allow(deprecated)]
-pub use crate::compat::Dice;
-
 /// A deterministic random number generator.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);

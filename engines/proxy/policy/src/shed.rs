@@ -1,7 +1,5 @@
 //! Load shedding: requests beyond a concurrency limit are rejected, not queued.
 
-#[allow(deprecated)]
-pub use crate::compat::{Room, Seat};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

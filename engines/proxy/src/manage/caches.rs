@@ -20,7 +20,6 @@ use crate::{
 
 /// A snapshot of a route's cache.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct CacheView {
     /// The listener.
     pub listener: Arc<str>,
@@ -46,7 +45,6 @@ pub struct CacheView {
 /// A selection of entries to remove. The default selects all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Purge {
     /// The name of a route, or of one of its rules.
     pub route: Option<String>,
@@ -58,7 +56,6 @@ pub struct Purge {
 
 /// A command for the caches of an engine.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum CacheCommand {
     /// Reply with [`Reply::Caches`](crate::engine::Reply::Caches).
     List,
@@ -70,7 +67,6 @@ pub enum CacheCommand {
 
 /// The reason that a [`CacheCommand`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum CacheError {
     /// There is no cache at all.
     #[error("no route has a cache")]

@@ -18,8 +18,6 @@ use tokio::{
     net::{UnixListener, UnixStream},
 };
 
-#[allow(deprecated)]
-pub use crate::compat::{Ask, Kept};
 use crate::{
     manage::caches::{CacheCommand, Purge, SnapshotWithCaches},
     manage::engine::{Command, ProxyEngine, Reply},

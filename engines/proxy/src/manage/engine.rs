@@ -30,9 +30,6 @@ use crate::{
     workers::WorkerEvent,
 };
 
-#[allow(deprecated)]
-pub use crate::compat::Discovered;
-
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which flows are converted to records.
 const RECORD_INTERVAL: Duration = Duration::from_millis(50);

@@ -29,10 +29,6 @@ impl Inlet for ProxyInlet {
         InletKind::Endpoints
     }
 
-    fn fields() -> Schema {
-        ProxyEngine::schema()
-    }
-
     fn set_endpoints(&self, cluster: Option<String>, page: &KeyPage) -> InletFuture<'_, EndpointUpdate> {
         let (mut endpoints, mut warning) = (Vec::<(Address, u32)>::new(), None);
         for (key, value) in &page.entries {

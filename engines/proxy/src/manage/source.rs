@@ -9,8 +9,6 @@ use std::{
 use qd_core::EngineHandle;
 use qd_proxy_config::{CacheConfig, Filter, Route, ShortConfig, Spanned};
 
-#[allow(deprecated)]
-pub use crate::compat::{Read, WATCH};
 use crate::{
     manage::engine::{Command, ProxyEngine, Reply},
     manage::proxy::Changes,

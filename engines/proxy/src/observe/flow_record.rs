@@ -15,7 +15,6 @@ use crate::observe::flow::{Body, Flow};
 
 /// The redacted parts of a request by which flows are grouped.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RequestTarget {
     /// The method.
     pub method: String,

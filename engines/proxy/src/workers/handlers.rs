@@ -30,7 +30,6 @@ pub(super) const ALLOW_DIRECTIVE: &str = "// allowFetch:";
 
 /// A script in front of a route's backends.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RouteHandler {
     /// The route's name.
     pub route: Arc<str>,
@@ -48,7 +47,6 @@ pub struct RouteHandler {
 
 /// The reason that a handler was not applied. The route stays as it was.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HandlerError {
     /// The script does not load. The text names `handler.js` and the line.
     #[error("{0}")]

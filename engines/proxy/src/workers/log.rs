@@ -13,7 +13,6 @@ const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 /// A message of a Worker or its runtime.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct WorkerEvent {
     /// Its position among the events of all Workers, from 1.
     pub id: u64,

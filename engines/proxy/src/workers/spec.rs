@@ -156,7 +156,6 @@ pub fn check_services(plan: &Plan) -> Result<(), WorkerError> {
 /// The reason that a Worker cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot load Worker `{worker}`: {cause}")]
-#[non_exhaustive]
 pub struct WorkerError {
     /// The Worker's name.
     pub worker: String,
@@ -178,7 +177,6 @@ impl WorkerError {
 
 /// A snapshot of a Worker.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct WorkerView {
     /// Its name.
     pub name: String,

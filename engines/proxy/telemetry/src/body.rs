@@ -11,7 +11,6 @@ pub(crate) const UNFINISHED: &str = "incomplete";
 
 /// One direction of a flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BodySide {
     /// From the client.
     Request,

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 pub use crate::body::BodySide;
 use crate::body::BodyState;
-#[allow(deprecated)]
-pub use crate::compat::Spoken;
 use qd_core::filter::FieldType;
 use qd_core::{Bytes, Fields, Record, Schema, Severity, SourceId, Timestamp, ValueRef};
 use qd_proxy_policy::{Class, GrpcCode};

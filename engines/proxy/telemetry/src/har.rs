@@ -240,7 +240,7 @@ impl Har {
                 version: "1.2".to_owned(),
                 creator: Creator {
                     name: "Quarterdeck".to_owned(),
-                    version: qd_version::version!().to_owned(),
+                    version: env!("CARGO_PKG_VERSION").to_owned(),
                 },
                 entries: flows.into_iter().map(entry).collect(),
             },

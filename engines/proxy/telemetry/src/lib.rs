@@ -6,7 +6,6 @@
 
 mod body;
 mod body_text;
-mod compat;
 pub mod export;
 pub mod flow;
 pub mod har;

@@ -9,8 +9,6 @@ use qd_core::filter::{
 };
 use qd_core::{Filter, TimeContext};
 
-#[allow(deprecated)]
-pub use crate::compat::Wrong;
 use crate::flow::schema;
 
 /// A filter syntax error.

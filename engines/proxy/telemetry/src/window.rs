@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use qd_core::Mono;
 
-#[allow(deprecated)]
-pub use crate::compat::Recent;
 use crate::histogram::{Histogram, Latencies};
 
 /// Windows that are read at most.

@@ -6,8 +6,6 @@
 use bytes::{Buf, BytesMut};
 use memchr::memchr;
 
-#[allow(deprecated)]
-pub use crate::compat::Decoded;
 use crate::{
     Limits,
     fields::{Fields, KnownHeader, elements},

@@ -2,8 +2,6 @@
 //!
 //! The result is [`DetectedProtocol::More`] only while the bytes are a prefix of a known protocol.
 
-#[allow(deprecated)]
-pub use crate::compat::Detected;
 use crate::fields::is_token;
 
 /// The result of protocol detection.

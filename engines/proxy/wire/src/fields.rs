@@ -5,8 +5,6 @@
 
 use std::fmt;
 
-#[allow(deprecated)]
-pub use crate::compat::Known;
 use smallvec::SmallVec;
 
 /// A header name that the proxy treats specially.

@@ -5,7 +5,6 @@
 
 pub mod authority;
 pub mod body;
-mod compat;
 pub mod detect;
 pub mod fields;
 pub mod head;
@@ -16,8 +15,6 @@ mod status;
 
 pub use authority::Authority;
 pub use body::{BodyError, DecodeStep, Decoder, Framing};
-#[allow(deprecated)]
-pub use compat::{Decoded, Detected, Known};
 pub use detect::DetectedProtocol;
 pub use fields::{Fields, KnownHeader};
 pub use head::{HeadError, RequestHead, ResponseHead, Scan, Scheme, Version};

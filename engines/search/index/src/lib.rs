@@ -15,7 +15,6 @@ mod build;
 mod cancel;
 mod client;
 mod codec;
-mod compat;
 mod directory;
 mod error;
 mod freshness;
@@ -39,6 +38,3 @@ pub use plan::{Query, Syntax, plan, plan_hir};
 pub use query::{QueryRequest, QueryResult, Scope};
 pub use store::{Index, IndexHome, IndexLocation, Summary, update};
 pub use watch::{WatcherConfig, detach, watch};
-
-#[allow(deprecated)]
-pub use compat::{Answer, Ask, Below, Home, Manners, Place, Wanted, Watching, of_hir};

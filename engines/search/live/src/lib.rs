@@ -5,7 +5,6 @@
 //! This crate has no UI. Panes use [`engine::LiveEngine`]. Without it, call [`Query::compile`], then [`run::search`] on
 //! your own thread, then [`paging::page`].
 
-mod compat;
 pub mod engine;
 mod files;
 mod history;
@@ -23,9 +22,3 @@ pub use qd_search_source::{
     QueryError, Results, Scope, Source, Text, Texts, Token, VisitResult, Visitor, Work, results, run, shell_quote,
 };
 pub use watcher::{TreeChanges, TreeWatcher};
-
-#[allow(deprecated)]
-pub use {
-    compat::{Compiled, Go, Silence, keep, look},
-    results::Place,
-};

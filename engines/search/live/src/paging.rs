@@ -11,9 +11,6 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::{CompiledQuery, Entry, Haystack, Position, Results, Source, results::Group};
 
-#[allow(deprecated)]
-pub use crate::compat::Look;
-
 /// The most bytes of a line that are shown.
 const MAX_LINE_BYTES: usize = 1024;
 /// Bytes before the first match that are shown when it is far to the right.

@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Query;
 
-#[allow(deprecated)]
-pub use crate::compat::{Keep, Saved};
-
 const MAX_HISTORY: usize = 200;
 const MAX_SAVED: usize = 500;
 const MAX_FILE_BYTES: u64 = 4 << 20;

@@ -25,7 +25,6 @@ const MAX_PATHS: usize = 10_000;
 
 /// One batch of changes.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TreeChanges {
     /// The files and directories that were written, created, removed or renamed, or whose attributes changed. Each
     /// starts with the root. The former contents of a directory that was moved away are not listed.

@@ -2,7 +2,6 @@
 //!
 //! This crate has no runtime and no index, so offering a source does not link the search engine.
 
-mod compat;
 mod haystack;
 mod query;
 pub mod results;

@@ -12,9 +12,6 @@ use std::{
 
 use parking_lot::Mutex;
 
-#[allow(deprecated)]
-pub use crate::compat::Place;
-
 pub(crate) const BLOCK_LINES: usize = 1024;
 /// Bytes of blocks that are kept in memory.
 const MAX_MEMORY_BYTES: usize = 16 << 20;
@@ -157,7 +154,6 @@ struct Store {
 
 /// The numbers of paths that a query has not searched.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Skipped {
     /// Files that may not be read. Each is also a fault.
     pub denied_files: u64,

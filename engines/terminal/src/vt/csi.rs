@@ -143,7 +143,7 @@ impl Core {
             ([b'*'], b'y') => self.rectangle_checksum(p),
             ([b' '], b'q') => self.cursor_style(p.get(0, 0)),
             ([b'>'], b'q') if p.get(0, 0) == 0 => {
-                self.reply(concat!("\x1bP>|Quarterdeck ", qd_version::version!(), "\x1b\\").as_bytes());
+                self.reply(concat!("\x1bP>|Quarterdeck ", env!("CARGO_PKG_VERSION"), "\x1b\\").as_bytes());
             }
             ([], b'r') => self.set_region(p),
             ([], b's') => self.term.save_cursor_position(),

@@ -518,7 +518,7 @@ fn questions_are_answered() {
         ("\x1b[3;7H\x1b[6n", "\x1b[3;7R"),
         (
             "\x1b[>q",
-            concat!("\x1bP>|Quarterdeck ", qd_version::version!(), "\x1b\\"),
+            concat!("\x1bP>|Quarterdeck ", env!("CARGO_PKG_VERSION"), "\x1b\\"),
         ),
         ("\x1b[18t", "\x1b[8;24;80t"),
         ("\x1b[14t", "\x1b[4;384;640t"),

@@ -8,7 +8,6 @@
 //! MultiProcessor Specification 1.4 and the ACPI Specification 6.5.
 
 mod acpi;
-mod compat;
 mod firmware;
 mod image;
 pub mod layout;
@@ -23,9 +22,6 @@ use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend};
 
 pub use firmware::prepare_for_qemu;
 pub use image::Protocol;
-
-#[allow(deprecated)]
-pub use compat::Announced;
 
 /// An error loading the kernel, initrd or boot tables.
 #[derive(Debug, Error)]

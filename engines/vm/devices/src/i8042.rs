@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Interrupt;
 
-#[allow(deprecated)]
-pub use crate::compat::Asked;
-
 /// The data port. The command port is at offset 4.
 pub const PORT: u16 = 0x60;
 /// The interrupt number.

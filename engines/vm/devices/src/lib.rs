@@ -4,7 +4,6 @@
 //! time and decides when they run, and interrupts go to an [`Interrupt`]. All guest input (addresses, lengths, indices,
 //! descriptor chains) is untrusted.
 
-mod compat;
 pub mod i8042;
 pub mod limiter;
 mod memory;

@@ -77,7 +77,6 @@ pub struct State {
 /// Output that was sent with the UART's interrupts disabled. Linux sends its own messages that way, but not the output
 /// of programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolledOutput {
     /// The newest bytes, at most 64 KiB.
     pub bytes: VecDeque<u8>,

@@ -10,7 +10,6 @@ use crate::{
 
 /// A quantity that libvirt assigns to a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Resource {
     /// Memory, in MiB.
     Memory,
@@ -21,7 +20,6 @@ pub enum Resource {
 /// The time at which a new size applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Scope {
     /// The current run.
     Live,
@@ -45,7 +43,6 @@ impl Scope {
 
 /// A request to a guest's manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Change {
     /// An operation without arguments.
     Operation(Operation),

@@ -65,7 +65,6 @@ impl fmt::Display for Serial {
 
 /// The effect of attaching to a console that another client holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Takeover {
     /// libvirt disconnects the holder.
     Disconnects,
@@ -77,7 +76,6 @@ pub enum Takeover {
 
 /// The choice for a console that is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum HeldPolicy {
     /// Fail with [`Error::Held`].
     Refuse,

@@ -14,7 +14,6 @@ pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// A change to a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Operation {
     /// Boots a guest that is off.
     Start,

@@ -8,7 +8,6 @@ use crate::Takeover;
 
 /// A failed request. It can be sent from a root worker to its session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Error {
     /// The guest is gone, or is no longer in the run that was confirmed.
     #[error("it has stopped or restarted since it was listed")]

@@ -14,7 +14,6 @@ use crate::{
 /// The program through which a guest is controlled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Manager {
     /// libvirt's `qemu:///system`.
     Libvirt,
@@ -52,7 +51,6 @@ impl Manager {
 /// The state that a guest's manager reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum State {
     /// Its vCPUs run.
     Running,
@@ -91,7 +89,6 @@ impl State {
 /// A fault that keeps a guest from working.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", content = "reason", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Problem {
     /// Its kernel has panicked, for this reason.
     Panicked(String),
@@ -107,7 +104,6 @@ pub enum Problem {
 
 /// The host's file system under a disk image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FileSystem {
     /// The mount point.
     pub mount_point: String,
@@ -119,7 +115,6 @@ pub struct FileSystem {
 
 /// A disk or CD-ROM.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Disk {
     /// The manager's name for it, such as `vda`.
     pub target: String,
@@ -139,7 +134,6 @@ pub struct Disk {
 
 /// A network interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Interface {
     /// The guest's hardware address.
     pub mac: Option<String>,
@@ -157,7 +151,6 @@ pub struct Interface {
 
 /// A snapshot that libvirt manages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// The time of its creation, in Unix seconds.
     pub created: Option<i64>,
@@ -192,7 +185,6 @@ pub(crate) struct Access {
 
 /// A virtual machine.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Guest {
     /// The unique ID: `MANAGER:UUID` for libvirt, otherwise `MANAGER:PID`.
     pub id: String,
@@ -363,7 +355,6 @@ pub(crate) const PANIC_DEVICE: &str = "reported by its panic device";
 
 /// The result of a scan.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The guests.
     pub guests: Vec<Guest>,

@@ -1,7 +1,7 @@
 //! The guests' conditions for the host's findings.
 
 use qd_core::Severity;
-use qd_diagnosis::{Basis, Condition, Entity, Link, build, text};
+use qd_diagnosis::{Basis, Condition, Entity, Link, text};
 
 use crate::{
     Disk, FileSystem, Guest, Manager, Problem, Scanner, State, process::Process, scan::Depth, storage::StorageFault,
@@ -46,10 +46,11 @@ impl Guest {
     /// Returns a note on vCPUs that do not run. Files cannot distinguish a fault from a deliberate pause.
     fn inactivity(&self) -> Option<(Entity, Condition)> {
         self.is_inactive.then(|| {
-            let mut condition = build!(Condition {
+            let mut condition = Condition {
                 key: self.id.clone(),
-                severity: Severity::Info
-            });
+                severity: Severity::Info,
+                ..Condition::default()
+            };
             (condition.rule, condition.summary) = ("guest-inactive".to_owned(), text!("{subject} may be paused"));
             condition.reason = Some(text!("its vCPUs do not run; `qd vm ls --all` shows why"));
             condition.advice = Some(text!(
@@ -89,11 +90,12 @@ impl Guest {
     pub(crate) fn stated_condition(&self) -> Option<(Entity, Condition)> {
         let problem = self.problem.as_ref()?;
         let name = &self.command_name();
-        let mut condition = build!(Condition {
+        let mut condition = Condition {
             key: self.id.clone(),
             severity: Severity::Error,
-            is_down: true
-        });
+            is_down: true,
+            ..Condition::default()
+        };
         let (rule, summary, reason, advice) = if let Problem::Panicked(reason) = problem {
             let verb = match (self.manager, self.state) {
                 (Manager::Firecracker, _) => "kill",

@@ -74,7 +74,6 @@ enum Cause {
 
 /// A message for the user during a preparation. Paths in it are not escaped.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum DiskEvent {
     /// The state of a copy, which replaces the previous one.
     Progress(String),

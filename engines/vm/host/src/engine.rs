@@ -458,7 +458,6 @@ pub struct VmEngine;
 
 /// [`VmEngine`] with a choice between KVM and emulation. A machine with an API socket never falls back.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FallbackVmEngine;
 
 /// A fatal engine error.

@@ -10,7 +10,6 @@ pub mod api;
 mod backend;
 pub mod carry;
 pub mod client;
-mod compat;
 mod demo;
 pub mod disk_image;
 mod engine;
@@ -43,6 +42,3 @@ pub use window::WindowSize;
 
 pub use qd_vm as vm;
 pub use qd_vm::model;
-
-#[allow(deprecated)]
-pub use compat::{Answer, Birth, Call, Life, NoDemo, Part, Picture, Seen, Short, Told, Verb, shelf};

@@ -24,7 +24,6 @@ reboot -f
 
 /// An error preparing the Linux guest.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LinuxError {
     /// `/boot` has no kernel.
     #[error("no kernel found in /boot; install one (Debian: apt install linux-image-cloud-amd64) or use --kernel")]

@@ -19,7 +19,6 @@ const END_MARKER: &str = "---[ end Kernel panic";
 
 /// A panic of the guest's kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct KernelPanic {
     /// The kernel's message, without control characters.
     pub reason: String,
@@ -30,7 +29,6 @@ pub struct KernelPanic {
 /// The faults since the user last started a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Problem {
     /// The last panic.
     pub panic: Option<KernelPanic>,

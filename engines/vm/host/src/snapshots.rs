@@ -22,9 +22,6 @@ use serde_json::{Value, json};
 use self::drives::{DriveReference, SavedDrives};
 use crate::{Instance, names};
 
-#[allow(deprecated)]
-pub use crate::compat::{Kept, Shelf};
-
 const STATE: &str = "state";
 const MEMORY: &str = "memory";
 const ABOUT: &str = "about.json";

@@ -30,7 +30,6 @@ pub fn append_resizer(initramfs: &mut Vec<u8>) -> io::Result<()> {
 
 /// A failure to prepare an image for booting.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The image cannot be read, or does not have the user.
     #[error(transparent)]

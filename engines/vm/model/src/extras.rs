@@ -31,7 +31,6 @@ const RESTORE_KEYS: [&str; 2] = ["clock_realtime", "huge_pages"];
 /// The fields that every line of metrics gets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MetricsLabels {
     /// Whether the machine's ID is added as `id`.
     pub emit_id: bool,
@@ -42,7 +41,6 @@ pub struct MetricsLabels {
 /// Options of `PUT /snapshot/load`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RestoreOptions {
     /// Whether the guest's clock advances by the time since the snapshot.
     pub clock_realtime: bool,
@@ -60,7 +58,6 @@ fn huge_pages<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Optio
 
 /// The options that came with one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extras {
     /// For `PUT /metrics`.
     pub labels: MetricsLabels,
@@ -104,7 +101,6 @@ impl Extras {
 
 /// A configuration file, read as leniently as Firecracker reads it.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ConfigFile {
     /// The machine.
     pub config: VmConfig,

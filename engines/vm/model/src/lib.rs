@@ -6,7 +6,6 @@
 //!
 //! Keys, bounds and ordering rules follow Firecracker's OpenAPI description and documentation (1.14 and later).
 
-mod compat;
 pub mod config;
 pub mod controller;
 pub mod cpu;

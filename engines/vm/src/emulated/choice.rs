@@ -21,7 +21,6 @@ const INSTALL_COMMANDS: [(&[&str], &str); 6] = [
 
 /// The engine that is to run a guest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EngineChoice {
     /// Ours where KVM works, and otherwise QEMU.
     Auto,
@@ -34,7 +33,6 @@ pub enum EngineChoice {
 
 /// The reason why the chosen engine cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChoiceError {
     /// The name of the engine is unknown.
     #[error("invalid engine `{0}`: expected auto, kvm or qemu")]

@@ -137,7 +137,6 @@ pub struct SessionState {
 
 /// Something that happened in the session. A plugin receives it only if it has subscribed and has the permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Notification {
     /// The user pressed a key in any pane.
     InputReceived,

@@ -40,7 +40,6 @@ const FIBER_STACK_BYTES: usize = 1792 << 10;
 
 /// An error in creating the engine or loading a program.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The engine or one of its threads could not be created.
     #[error("cannot start the WebAssembly engine: {0}")]

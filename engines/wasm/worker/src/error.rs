@@ -39,7 +39,6 @@ impl fmt::Display for Position {
 ///
 /// The paths of a running Worker's errors are displayed relative to its project, so that a narrow pane shows the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoadError {
     /// The cause, and a line for each further problem. It may contain control characters from the user's files.
     pub message: String,

@@ -42,7 +42,6 @@ pub struct Project {
 
 /// A D1 database of a project.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct D1Binding {
     /// The property of `env`.
     pub binding: String,
@@ -60,7 +59,6 @@ pub struct D1Binding {
 
 /// A KV namespace of a project.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KvBinding {
     /// The property of `env`.
     pub binding: String,

@@ -29,7 +29,6 @@ pub(crate) struct ServiceConfig {
 
 /// A binding to another Worker, which the host has to provide.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServiceBinding {
     /// The property of `env`.
     pub binding: String,

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
 /// Selects a Worker and overrides parts of its project's configuration.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Settings {
     /// A script, a `.wasm` component, a project directory or a wrangler file.
     pub path: PathBuf,

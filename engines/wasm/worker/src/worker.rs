@@ -26,7 +26,6 @@ const RETRY_FACTOR: u32 = 10;
 
 /// The lifecycle state of a [`Worker`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum State {
     /// The first load is in progress. Requests wait for it.
     #[default]
@@ -53,7 +52,6 @@ impl State {
 
 /// A snapshot of a [`Worker`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// The lifecycle state.
     pub state: State,

@@ -122,7 +122,7 @@ fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
     let arguments: Vec<String> = arguments.into_iter().map(to_text).collect::<Result<_, _>>()?;
     let mut flags = arguments.iter().take_while(|argument| *argument != "--");
     if flags.any(|flag| flag == "--version") {
-        output::print(&format!("{COMPATIBLE_VERSION}+qd.{}\n", qd_version::version!()));
+        output::print(&format!("{COMPATIBLE_VERSION}+qd.{}\n", env!("CARGO_PKG_VERSION")));
         return Ok(());
     } else if arguments == ["telemetry", "disable"] {
         // Dockerfiles and CI scripts often start with this.

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use qd_command::{Cli, Failure, ResultExt, filter, output, remote::InputFile, time::TimeArgs};
 use qd_facts::HOST_STREAM;
-use qd_host_model::with_fields;
 use qd_pane::{
     Refused,
     service::{BundleTime, ReportSource, WriteUpRequest},
@@ -117,14 +116,15 @@ fn post_mortem(time: &TimeArgs) -> Result<PostMortem, Failure> {
         return Err(Failure::usage("invalid --since: expected a time in the past"));
     }
     let host = changes::observe(now.since(start), RATE_INTERVAL);
-    let question = with_fields!(Question {
+    let question = Question {
         since: Some(start),
         until: range.until,
         is_passive: true,
-    });
+        ..Question::default()
+    };
     let answer = crate::why::session::investigate(&question, &mut |_| true)?;
     let events = answer.timeline.iter();
-    Ok(with_fields!(PostMortem {
+    Ok(PostMortem {
         hostname: host.state.sample.machine.hostname.clone(),
         start,
         end,
@@ -140,7 +140,8 @@ fn post_mortem(time: &TimeArgs) -> Result<PostMortem, Failure> {
             .cloned()
             .collect(),
         gaps: answer.gaps,
-    }))
+        ..PostMortem::default()
+    })
 }
 
 pub(super) fn print_report(

@@ -13,7 +13,6 @@ use std::{
 };
 
 use qd_command::Failure;
-use qd_host_model::with_fields;
 use qd_pane::{Fronts, choice::detect_options};
 use qd_why::{Answer, Check, CheckStatus, Outcome, Question, Sent, SentKind, Target};
 use qd_why_cluster::{Event, Measurement, Reading, Request, SUBCOMMAND, Selection, Subject};
@@ -62,11 +61,12 @@ impl Cluster {
         let lookup = Lookup::start(request, self.fronts, Weak::clone(input));
         let mut answer = if is_object {
             let now = qd_kit::now().at;
-            with_fields!(Answer {
+            Answer {
                 outcome: Outcome::NoProblem,
                 start: now,
-                end: now
-            })
+                end: now,
+                ..Answer::default()
+            }
         } else {
             local(&mut *progress)?
         };
@@ -210,7 +210,12 @@ impl Lookup {
                 Ok(Event::Noted(text)) => Check::from_observation(CheckStatus::Neutral, &text),
                 Ok(Event::Sent(peer, count)) => {
                     let kind = SentKind::Request;
-                    sent.push(with_fields!(Sent { kind, peer, count }));
+                    sent.push(Sent {
+                        kind,
+                        peer,
+                        count,
+                        ..Sent::default()
+                    });
                     continue;
                 }
                 Ok(Event::Finished(reading)) => return Some(*reading),

@@ -3,7 +3,6 @@
 use std::{os::unix::process::CommandExt, path::PathBuf, process::Command, sync::Arc};
 
 use qd_command::{Cli, Failure};
-use qd_host_model::with_fields;
 use qd_why::{Question, Target};
 use qd_why_cluster::Selection;
 use qd_why_view::{EXIT_CANNOT_TELL, Printer, QuestionArgs};
@@ -126,11 +125,12 @@ impl qd_command::Command for WhyCommand {
 impl WhyArgs {
     /// Returns the chosen cluster. Fails if one was chosen for a target that only this machine can have.
     fn selection(&self, question: &Question) -> Result<Selection, Failure> {
-        let selection = with_fields!(Selection {
+        let selection = Selection {
             kubeconfig: self.kubeconfig.clone(),
             context: self.context.clone(),
             namespace: self.namespace.clone(),
-        });
+            ..Selection::default()
+        };
         let may_be_in_cluster = matches!(
             question.target,
             Some(Target::Object(_) | Target::Url(_) | Target::Address(..))

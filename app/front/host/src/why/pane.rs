@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use qd_command::time::TimeArg;
 use qd_core::{Timestamp, Wake};
-use qd_host_model::with_fields;
 use qd_kit::{
     ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View,
     guard::Access,
@@ -99,23 +98,25 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     let is_passive = spec.args.get("passive").map_or(Ok(false), |text| text.parse());
     let is_passive: bool = is_passive.map_err(|_| invalid("passive", "expected true or false"))?;
     let requests = option(spec, "requests").map(parse_requests).transpose();
-    let question = with_fields!(Question {
+    let question = Question {
         target: option(spec, "target").map(parse_target).transpose().map_err(refused)?,
         since: time("since")?,
         until: time("until")?,
         is_passive: is_passive || qd_kit::guard::is_read_only(),
-        requests: requests.map_err(|reason| invalid("requests", reason))?
-    });
+        requests: requests.map_err(|reason| invalid("requests", reason))?,
+        ..Question::default()
+    };
     if question.since > question.until.or(Some(now)) {
         return Err(invalid("since", "it is after `until`, or in the future"));
     }
     let text = |key| option(spec, key).map(str::to_owned);
-    let selection = with_fields!(Selection {
+    let selection = Selection {
         kubeconfig: text("kubeconfig").map(Into::into),
         context: text("context"),
         cluster_id: text("cluster"),
         namespace: text("namespace"),
-    });
+        ..Selection::default()
+    };
     let view = WhyView {
         question,
         cluster: Cluster {
@@ -143,9 +144,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
 
 /// Splits `-n NAME` and `--context NAME` off the end of a prompt's text. The kubeconfig stays that of `current`.
 fn split_selection<'a>(text: &'a str, current: &Selection) -> (&'a str, Selection) {
-    let mut selection = with_fields!(Selection {
-        kubeconfig: current.kubeconfig.clone()
-    });
+    let mut selection = Selection {
+        kubeconfig: current.kubeconfig.clone(),
+        ..Selection::default()
+    };
     let mut target = text.trim();
     while let Some((start, value)) = target.rsplit_once(' ')
         && let Some((rest, flag)) = start.trim_end().rsplit_once(' ')
@@ -376,10 +378,11 @@ mod tests {
 
     #[test]
     fn a_prompt_may_end_with_a_namespace_and_a_context() {
-        let pinned = with_fields!(Selection {
+        let pinned = Selection {
             context: Some("prod".to_owned()),
-            cluster_id: Some("1f".to_owned())
-        });
+            cluster_id: Some("1f".to_owned()),
+            ..Selection::default()
+        };
         let (target, selection) = split_selection(" svc/web  -n shop --context prod", &pinned);
         assert_eq!((target, selection.namespace.as_deref()), ("svc/web", Some("shop")));
         assert_eq!(selection.cluster_id, pinned.cluster_id);

@@ -9,7 +9,6 @@ use std::{
 };
 
 use qd_command::EarlyCommand;
-use qd_diagnosis::build;
 use qd_kube::{
     Scope,
     path::{self, Observer, Step, StepStatus},
@@ -141,13 +140,14 @@ impl Reader {
         let client = self.connect(&request.selection).await?;
         let trace = path::investigate(client, &question, self).await.map_err(failure)?;
         let has_other_address = trace.doubt.as_ref().is_some_and(|doubt| doubt.has_other_address);
-        Ok(build!(ClusterPath {
+        Ok(ClusterPath {
             is_elsewhere: has_other_address && !request.is_explicit(),
             doubt: trace.doubt.map(|doubt| Box::new(doubt.reason)),
             has_proxy: has_proxy(&trace.entry) && !trace.has_stopped_controller,
             window: trace.window,
             gaps: trace.gaps,
-        }))
+            ..ClusterPath::default()
+        })
     }
 
     /// Finds an address, which the caller may still be checking. Returns whether a proxy serves it, and the caller's measurement.

@@ -14,7 +14,7 @@ use qd_core::{Record, Timestamp, Wake, WatchCell, filter::FieldType};
 use qd_frame::Frame;
 use qd_kit::{Canvas, Choice, DetailView, FilterPrompt, Outcome as PromptOutcome, Scroll, TimeCursor, now};
 use qd_mux::ConsoleOp;
-use qd_pane::{DEFAULT_TIME_CURSOR, Recording, Refused};
+use qd_pane::{Recording, Refused};
 use qd_tty::{Key, KeyEvent, Mods, MouseButton, MouseEvent, MouseKind, Rect};
 use qd_ui::{Outcome, Overlay, ResolvedTheme, Submit};
 
@@ -70,9 +70,10 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Opens at the time cursor. `wake` is called when there is something new to draw. Fails when its thread cannot be
-    /// started.
-    pub fn open(recording: Recording, wake: Wake) -> Result<Self, Refused> {
+    /// Opens at the time cursor, which it follows and moves. `wake` is called when there is something new to draw.
+    /// Fails when its thread cannot be started.
+    pub fn open(recording: Recording, time: TimeCursor, wake: Wake) -> Result<Self, Refused> {
+        let (time_version, at) = time.versioned();
         let (queries, receiver) = mpsc::channel();
         let (published, end) = (WatchCell::new(TimelineData::default()), recording.end);
         let output = published.clone();
@@ -80,18 +81,19 @@ impl Timeline {
         thread
             .spawn(move || fetch::serve(&recording, &receiver, &output, &wake))
             .map_err(|e| Refused(format!("cannot start the timeline's thread: {e}")))?;
-        let timeline = Self {
+        Ok(Self {
             queries,
             data: published.load(),
             published,
             query: TimelineQuery {
+                at,
                 step: Duration::from_secs(BAR_SECONDS[0]),
                 page_time: PROGRESS_INTERVAL,
                 ..TimelineQuery::default()
             },
             end,
-            time: TimeCursor::default(),
-            time_version: 0,
+            time,
+            time_version,
             filter: String::new(),
             prompt: None,
             detail: DetailView::default(),
@@ -101,20 +103,7 @@ impl Timeline {
             strip: Rect::default(),
             list: Rect::default(),
             requests: Vec::new(),
-        };
-        Ok(timeline.with_time_cursor(DEFAULT_TIME_CURSOR.clone()))
-    }
-
-    /// Makes the timeline start at, follow and move this time cursor.
-    #[must_use]
-    pub fn with_time_cursor(mut self, time: TimeCursor) -> Self {
-        (self.time_version, self.query.at) = time.versioned();
-        self.time = time;
-        // Otherwise the first draw sends the first query.
-        if self.query.number > 0 {
-            self.reload();
-        }
-        self
+        })
     }
 
     /// Takes the requests since the last call.

@@ -1,7 +1,7 @@
 mod short;
 
 use qd_core::{Severity, TimeContext, Timestamp};
-use qd_host_model::{Finding, with_fields};
+use qd_host_model::Finding;
 use qd_ui::Glyphs;
 use qd_why::{Answer, Outcome};
 use serde_json::json;
@@ -16,20 +16,22 @@ const fn minute(count: i64) -> Timestamp {
 }
 
 fn slow_query() -> Answer {
-    let cause = with_fields!(Finding {
+    let cause = Finding {
         rule: "slow-statement".into(),
         severity: Severity::Warn,
         summary: "postgres reads the whole table orders".into(),
         evidence: vec!["7 statements are running, and all of them are on CPU".into()],
         advice: Some("Next: run EXPLAIN".into()),
         since: minute(2),
-        ended: Some(minute(9))
-    });
-    let other = with_fields!(Finding {
+        ended: Some(minute(9)),
+        ..Finding::default()
+    };
+    let other = Finding {
         severity: Severity::Error,
         summary: "/var is full".into(),
-        since: minute(3)
-    });
+        since: minute(3),
+        ..Finding::default()
+    };
     let hop =
         |name, millis: u32| json!({"name": name, "time": {"secs": millis / 1000, "nanos": millis % 1000 * 1_000_000}});
     let answer = json!({

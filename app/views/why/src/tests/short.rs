@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_diagnosis::{
-    Claim, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Hop, Strength, Symptom, Window, build, text,
+    Claim, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Hop, Strength, Symptom, Window, text,
 };
 use qd_why::Check;
 
@@ -14,37 +14,47 @@ fn fact(name: &str, detail: Detail) -> Fact {
 }
 
 fn hop(name: &str, position: usize, caller: Option<usize>, is_checked: bool) -> Fact {
-    let hop = build!(Hop {
+    let hop = Hop {
         position,
         caller,
-        is_checked
-    });
+        is_checked,
+        ..Hop::default()
+    };
     fact(name, Detail::Hop(hop))
 }
 
 fn symptom() -> Fact {
     let text = text!("GET / answers 500");
-    fact("nginx", Detail::Symptom(build!(Symptom { text })))
+    fact(
+        "nginx",
+        Detail::Symptom(Symptom {
+            text,
+            ..Symptom::default()
+        }),
+    )
 }
 
 fn condition(name: &str, position: usize, strength: Strength) -> Fact {
-    let claim = build!(Claim {
+    let claim = Claim {
         strength,
-        hop: Some(position)
-    });
-    let condition = build!(Condition {
+        hop: Some(position),
+        ..Claim::default()
+    };
+    let condition = Condition {
         rule: name.to_owned(),
         severity: Severity::Error,
-        claim: Some(Box::new(claim))
-    });
+        claim: Some(Box::new(claim)),
+        ..Condition::default()
+    };
     fact(name, Detail::Condition(Arc::new(condition)))
 }
 
 fn window(scope: &str, facts: Vec<Fact>) -> Window {
-    build!(Window {
+    Window {
         scope: scope.to_owned(),
-        facts: facts.into_iter().map(Arc::new).collect()
-    })
+        facts: facts.into_iter().map(Arc::new).collect(),
+        ..Window::default()
+    }
 }
 
 /// Returns an answer about nginx, which calls shop. That calls an unchecked memcached, and postgres through pgbouncer.
@@ -57,10 +67,11 @@ fn shop(outcome: Outcome, further: Vec<Fact>) -> Answer {
         hop("postgres", 4, Some(3), true),
     ];
     facts.extend(further);
-    with_fields!(Answer {
+    Answer {
         outcome,
-        facts: vec![window("", facts)]
-    })
+        facts: vec![window("", facts)],
+        ..Answer::default()
+    }
 }
 
 fn used_up_pool() -> Answer {
@@ -123,10 +134,11 @@ fn the_path_continues_on_the_next_host() {
         hop("redis", 1, Some(0), false),
         condition("redis", 1, Strength::Confirmed),
     ];
-    let answer = with_fields!(Answer {
+    let answer = Answer {
         outcome: Outcome::Cause,
-        facts: vec![window("web1", web), window("app1", app)]
-    });
+        facts: vec![window("web1", web), window("app1", app)],
+        ..Answer::default()
+    };
     assert_eq!(
         path(&answer, 80, Glyphs::Unicode),
         "nginx on web1 ✓ ─▶ shop on app1 ✓ ─▶ redis ✗\n"
@@ -170,11 +182,15 @@ fn names_and_the_status_are_escaped_and_fit_the_width() {
     let name = "a\x1b[2J\n".repeat(30);
     let upstreams = (1..9).map(|position| hop(&name, position, Some(position / 4), true));
     let facts = [hop(&name, 0, None, true)].into_iter().chain(upstreams).collect();
-    let answer = with_fields!(Answer {
-        facts: vec![window("", facts)]
-    });
+    let answer = Answer {
+        facts: vec![window("", facts)],
+        ..Answer::default()
+    };
     for columns in [80, 120] {
-        let status = layout(columns, Glyphs::Ascii).status(&with_fields!(Check { text: name.clone() }));
+        let status = layout(columns, Glyphs::Ascii).status(&Check {
+            text: name.clone(),
+            ..Check::default()
+        });
         let text = path(&answer, columns, Glyphs::Ascii) + &plain_text(&[status]);
         assert!(text.is_ascii() && !text.contains('\x1b'), "{text}");
         assert!(text.lines().all(|line| line.len() <= usize::from(columns)), "{text}");

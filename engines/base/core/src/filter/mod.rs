@@ -48,8 +48,6 @@ mod tests;
 mod typed_tests;
 mod value_set;
 
-#[allow(deprecated)]
-pub use crate::compat::Moment;
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
@@ -83,7 +81,6 @@ struct CompiledQuery {
 
 /// A field whose value a filter compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ComparedField<'a> {
     /// The dotted name.
     pub name: &'a str,

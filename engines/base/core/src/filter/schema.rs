@@ -69,7 +69,6 @@ pub enum Openness {
 
 /// The treatment of `name=value` as literal text by [`super::Filter::checked`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum TextSearch {
     /// It always compares a field. This suits tables of names and numbers.
     #[default]

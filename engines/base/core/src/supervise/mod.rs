@@ -11,8 +11,6 @@ mod supervisor;
 mod tests;
 mod unwind;
 
-#[allow(deprecated)]
-pub use crate::compat::{Ending, Pending};
 pub use engine::{Context, Engine, ReplyTo, Request, StopToken};
 pub use handle::{CallError, EngineHandle, Handle, PendingReply};
 pub use state::{Backoff, EngineState, Failure, FailureKind, Health, HealthLevel, Policy, Restart, StopReason};

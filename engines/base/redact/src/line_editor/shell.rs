@@ -52,7 +52,6 @@ impl Shell {
 
 /// A line of a terminal's output, as [`echoed_line`] reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EchoedLine {
     /// Output that no shell has wrapped or corrected.
     Plain,

@@ -7,7 +7,6 @@ pub(crate) const ENGINE_FAILURE: u8 = 125;
 
 /// A failed operation. Its `Display` is a complete message.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No container has this name or ID.
     #[error("container `{0}` not found")]

@@ -10,7 +10,6 @@ use crate::{Error, PortMapping, cgroup::Cgroup};
 
 /// A container in a [`Store`](crate::Store).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Container {
     /// 64 hexadecimal digits.
     pub id: String,
@@ -129,7 +128,6 @@ impl State {
 /// The settings of a container. Empty values stand for the image's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Config {
     /// The image's name, as the user gave it.
     pub image: String,
@@ -177,7 +175,6 @@ pub struct Config {
 
 /// A bind mount. Parses from `SOURCE:DESTINATION[:OPTION,…]`, where the source must exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Mount {
     /// The absolute path on the host.
     pub source: PathBuf,
@@ -192,7 +189,6 @@ pub struct Mount {
 
 /// Resource limits. `None` is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Limits {
     /// Memory in bytes.
     pub memory: Option<u64>,
@@ -205,7 +201,6 @@ pub struct Limits {
 /// The network namespace of a container. Parses from and displays as `private`, `host`, `none` or `container:ID`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Network {
     /// A new one, which pasta connects to the host's. Without pasta it has only a loopback interface.
     #[default]
@@ -247,7 +242,6 @@ impl fmt::Display for Network {
 
 /// The counters of a container's cgroup. `None` is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// CPU time since the start.
     pub cpu_time: Option<Duration>,

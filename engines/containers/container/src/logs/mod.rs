@@ -38,7 +38,6 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One line of a container's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogLine {
     /// The time at which it was logged.
     pub time: Timestamp,

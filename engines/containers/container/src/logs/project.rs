@@ -12,7 +12,6 @@ const PREFIX: &str = "project:";
 
 /// The location of a project's logs: `container://project:NAME[?endpoint=ENDPOINT]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProjectLocation {
     name: String,
     endpoint: Option<Endpoint>,

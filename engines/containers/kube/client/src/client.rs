@@ -230,7 +230,7 @@ impl Client {
     async fn send(&self, request: http::request::Builder, body: Vec<u8>) -> Result<ResponseBody, Failure> {
         let invalid = |error: http::Error| Error::InvalidInput(format!("invalid API path: {error}"));
         let mut request = request
-            .header(header::USER_AGENT, concat!("qd/", qd_version::version!()))
+            .header(header::USER_AGENT, concat!("qd/", env!("CARGO_PKG_VERSION")))
             .body(Full::from(body))
             .map_err(invalid)?;
         // A server behind a gateway, such as Rancher, has a path of its own.

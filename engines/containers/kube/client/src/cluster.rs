@@ -74,7 +74,6 @@ impl FromStr for ClusterId {
 
 /// A cluster, with the settings that led to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterRef {
     /// The resolved files and context.
     pub config: ClientConfig,

@@ -4,7 +4,6 @@ use serde::Deserialize;
 
 /// A failure to configure the client or to complete a request. Messages never contain credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// None of the listed kubeconfig files exists.
     #[error("no kubeconfig found at {0}; set KUBECONFIG or pass --kubeconfig")]

@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Basis, Condition, Detail, Link, Text, build, text};
+use qd_diagnosis::{Basis, Condition, Detail, Link, Text, text};
 use qd_host_model::evidence::ErrorMessage;
 
 use super::{
@@ -86,12 +86,13 @@ impl<'a> Cause<'a> {
     /// Creates an error. Causes with the same rule and subject are one, unless [`Cause::variant`] separates them.
     pub(super) fn new(rule: &'static str, subject: &ObjectName, summary: Text) -> Cause<'a> {
         Cause {
-            condition: build!(Condition {
+            condition: Condition {
                 rule: rule.to_owned(),
                 key: format!("{rule} {} {subject}", subject.namespace),
                 severity: Severity::Error,
                 summary,
-            }),
+                ..Condition::default()
+            },
             subject: subject.clone(),
             ..Cause::default()
         }

@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Lifecycle, OutageKind, Purpose, RunResult, RunState, build, text};
-use qd_host_model::{
-    evidence::{ErrorClass, ErrorMessage},
-    with_fields,
-};
+use qd_diagnosis::{Lifecycle, OutageKind, Purpose, RunResult, RunState, text};
+use qd_host_model::evidence::{ErrorClass, ErrorMessage};
 
 use super::{
     ObjectName,
@@ -153,11 +150,10 @@ impl ContainerCheck<'_> {
             // A whole command line in place of the program may hold a secret.
             let state = format!("cannot start: its command {} {why}", super::text::quote(program));
             let mut cause = self.cause("start-failed", &state);
-            cause.stated_error = is_missing.then(|| {
-                with_fields!(ErrorMessage {
-                    class: ErrorClass::NotFound,
-                    path: Some(program.to_owned())
-                })
+            cause.stated_error = is_missing.then(|| ErrorMessage {
+                class: ErrorClass::NotFound,
+                path: Some(program.to_owned()),
+                ..ErrorMessage::default()
             });
             cause
                 .in_template_of(self.workload)
@@ -203,7 +199,7 @@ impl ContainerCheck<'_> {
     /// Describes the container for the shared rule. A Job's retries are judged for the Job as a whole.
     fn lifecycle(&self, exit: &StateDetails, last_run: Option<Duration>, is_final: bool) -> Lifecycle {
         let running = self.status.state.running.as_ref();
-        build!(Lifecycle {
+        Lifecycle {
             purpose: Purpose::Service,
             state: match running {
                 Some(_) => RunState::Running,
@@ -220,7 +216,8 @@ impl ContainerCheck<'_> {
             ended_at: exit.finished_at.0,
             started_at: running.and_then(|it| it.started_at.0),
             restarts: self.status.restart_count,
-        })
+            ..Lifecycle::default()
+        }
     }
 
     /// Returns why the container's latest run ended, unless that was normal or it has been stable since.

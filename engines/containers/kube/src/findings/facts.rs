@@ -6,9 +6,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_diagnosis::{
-    Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Text, Visibility, Window, build, text,
-};
+use qd_diagnosis::{Basis, Condition, Coverage, Detail, Entity, EntityKind, Fact, Text, Visibility, Window, text};
 use qd_kube_client::Client;
 
 use super::{
@@ -46,11 +44,12 @@ pub(super) mod label {
 
 impl ObjectName {
     pub(crate) fn to_entity(&self) -> Entity {
-        build!(Entity {
+        Entity {
             kind: EntityKind::Object,
             name: self.to_string(),
-            instance: self.namespace.clone()
-        })
+            instance: self.namespace.clone(),
+            ..Entity::default()
+        }
     }
 
     /// Returns the object that an entity of a cluster's window stands for.
@@ -75,7 +74,7 @@ pub(super) fn window(analysis: &Analysis<'_>, client: &Client) -> Window {
             ));
         }
     }
-    build!(Window {
+    Window {
         scope: match &*analysis.cluster.namespace {
             "" => client.context().to_owned(),
             namespace => format!("{}/{namespace}", client.context()),
@@ -83,7 +82,8 @@ pub(super) fn window(analysis: &Analysis<'_>, client: &Client) -> Window {
         start: analysis.now,
         end: analysis.now,
         facts: facts.into_iter().map(Arc::new).collect(),
-    })
+        ..Window::default()
+    }
 }
 
 fn coverage(analysis: &Analysis<'_>, client: &Client) -> Vec<Fact> {
@@ -101,12 +101,13 @@ fn coverage(analysis: &Analysis<'_>, client: &Client) -> Vec<Fact> {
         let reason = reason.map(|reason| quote(&reason).into());
         fact(
             area,
-            Detail::Coverage(build!(Coverage {
+            Detail::Coverage(Coverage {
                 area: area.to_owned(),
                 visibility,
                 reason,
-                remedy
-            })),
+                remedy,
+                ..Coverage::default()
+            }),
         )
     };
     let mut facts = vec![fact(STARTING_PODS, Detail::Counted(analysis.starting_pods))];
@@ -160,14 +161,13 @@ fn condition(cause: &Cause<'_>, client: &Client) -> Condition {
 
 /// Returns a condition for each affected object, and one for the affected pods of each workload.
 fn effects(analysis: &Analysis<'_>, cause: &Cause<'_>) -> Vec<(ObjectName, Condition)> {
-    let effect = |rule: &str, object: &ObjectName, summary| {
-        build!(Condition {
-            rule: rule.to_owned(),
-            key: format!("{} {} {object}", cause.condition.key, object.namespace),
-            severity: cause.condition.severity,
-            summary,
-            causes: vec![cause.to_link(Basis::Observed)],
-        })
+    let effect = |rule: &str, object: &ObjectName, summary| Condition {
+        rule: rule.to_owned(),
+        key: format!("{} {} {object}", cause.condition.key, object.namespace),
+        severity: cause.condition.severity,
+        summary,
+        causes: vec![cause.to_link(Basis::Observed)],
+        ..Condition::default()
     };
     let mut all = Vec::new();
     for (index, it) in cause.effects.iter().enumerate() {

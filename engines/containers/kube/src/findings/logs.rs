@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use qd_catalog::Program;
 use qd_core::Severity;
-use qd_diagnosis::{Detail, Quote, build};
+use qd_diagnosis::{Detail, Quote};
 use qd_kube_client::{Client, Error as ClientError, percent_encode};
 use qd_redact::escapes::{Class, Scanner};
 
@@ -62,10 +62,11 @@ async fn attach_one(client: &Client, request: LogRequest, cause: &mut Cause<'_>)
                 lines.insert(0, earlier.clone());
             }
             let quoted = |line: &String| {
-                Detail::Quoted(build!(Quote {
+                Detail::Quoted(Quote {
                     place: pod.to_string(),
-                    message: line.clone()
-                }))
+                    message: line.clone(),
+                    ..Quote::default()
+                })
             };
             // Frames are worth quoting only where nothing else names the error.
             let telling = lines.iter().filter(|line| reason.is_none() || !is_frame(line));

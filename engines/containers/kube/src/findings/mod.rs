@@ -72,7 +72,6 @@ pub(crate) use work::{RecentChange, repeats};
 
 /// The kind, namespace and name of an object, which need not exist. It is displayed as `deployment/web`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct ObjectName {
     /// The kind in lower case, such as `deployment`.
     pub kind: String,
@@ -100,7 +99,6 @@ impl fmt::Display for ObjectName {
 
 /// One cause of problems. Its texts are redacted, and may contain control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     /// Identifies the finding from one check to the next.
     pub key: String,
@@ -134,7 +132,6 @@ pub struct Finding {
 
 /// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Findings {
     /// The findings, the most severe first. A partial check ends with one of the rule `partial`.
     pub findings: Vec<Finding>,

@@ -6,10 +6,7 @@ use std::{collections::HashMap, net::SocketAddr};
 
 use qd_catalog::{Catalog, Program, Tag, exit_reason, is_exit_notice, since_ready};
 use qd_core::{Severity, Timestamp};
-use qd_host_model::{
-    evidence::{ErrorClass, ErrorMessage, LogLine},
-    with_fields,
-};
+use qd_host_model::evidence::{ErrorClass, ErrorMessage, LogLine};
 use qd_logs_entry::{ScannedEntry, Scanner};
 use qd_service_logs::{EntryReport, message_of};
 
@@ -85,12 +82,13 @@ impl LogTail {
         let is_relevant = !meaning.is_harmless() || level == Some(Severity::Fatal);
         self.ends_calmly = !is_relevant || level.is_some_and(|level| level < Severity::Warn);
         self.is_trouble.push(meaning.has(Tag::Trouble));
-        self.lines.push(with_fields!(LogLine {
+        self.lines.push(LogLine {
             time,
             is_error: is_relevant && (is_failure || is_system_error),
             is_severe_warning: is_relevant && level == Some(Severity::Warn) && meaning.has(Tag::Severe),
             message: found.message,
-        }));
+            ..LogLine::default()
+        });
     }
 
     /// Returns the last complaint, or else the last line unless that is routine.
@@ -134,10 +132,11 @@ impl LogTail {
                 // The client is the kubelet, so its faults count too.
                 let mut message = line.message.clone();
                 message.is_client_fault = false;
-                round.push(with_fields!(LogLine {
+                round.push(LogLine {
                     is_error: true,
-                    message
-                }));
+                    message,
+                    ..LogLine::default()
+                });
             }
         }
         exit_reason(&Vec::from_iter(&round)).map(|line| Reason {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use qd_core::{Instant, Record, Severity, SourceId, Timestamp};
-use qd_diagnosis::{Condition, IncidentTracker, build, diagnose};
+use qd_diagnosis::{Condition, IncidentTracker, diagnose};
 
 use super::{Finding, Findings};
 
@@ -43,10 +43,11 @@ impl FindingTracker {
         let incidents = self.incidents.entry(scope.clone()).or_default();
         incidents.update(&diagnose(std::slice::from_ref(&all.window)), &all.window);
         let life = |finding: &Finding| {
-            incidents.finding(&build!(Condition {
+            incidents.finding(&Condition {
                 rule: finding.rule.to_owned(),
                 key: finding.key.clone(),
-            }))
+                ..Condition::default()
+            })
         };
         let record = |active: &ActiveFinding, event: &'static str, severity| {
             Record::build(source, at, severity)

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use qd_core::Severity;
-use qd_diagnosis::{Change, Detail, build};
+use qd_diagnosis::{Change, Detail};
 use qd_kube_client::{Client, percent_encode};
 use serde_json::Value;
 
@@ -104,11 +104,12 @@ pub(super) async fn attach(client: &Client, analysis: &mut Analysis<'_>) {
         let remark =
             (!differences.is_empty()).then(|| format!("probably because {}", summarize(&subject, &differences)));
         let details = Vec::from_iter(differences.into_iter().map(|summary| {
-            Detail::Changed(build!(Change {
+            Detail::Changed(Change {
                 time: new.created.unwrap_or_default(),
                 subject: subject.clone(),
-                summary
-            }))
+                summary,
+                ..Change::default()
+            })
         }));
         for id in causes {
             let cause = &mut analysis.causes[*id];

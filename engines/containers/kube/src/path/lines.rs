@@ -8,7 +8,7 @@ use std::{
 
 use qd_catalog::{Catalog, Tag, named_request};
 use qd_core::Timestamp;
-use qd_diagnosis::{LineRate, Mark, Series, Symptom, build};
+use qd_diagnosis::{LineRate, Mark, Series, Symptom};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 
 use super::{graph::Node, survey::Survey};
@@ -139,7 +139,7 @@ impl Context<'_> {
             (Mark::AtLastRequest, requests.last().is_some_and(accompanies)),
         ];
         let marks = circumstances.into_iter().chain(wording_marks(message));
-        build!(Series {
+        Series {
             level: message.level,
             marks: marks.filter_map(|(mark, holds)| holds.then_some(mark)).collect(),
             count: times.len() as u64,
@@ -149,7 +149,8 @@ impl Context<'_> {
             compared_requests: requests.len() as u64,
             matched_requests: requests.iter().filter(|request| accompanies(request)).count() as u64,
             position,
-        })
+            ..Series::default()
+        }
     }
 
     /// Returns whether a message announces a state that still holds, and that fits the symptom.

@@ -22,7 +22,7 @@ mod work;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join};
-use qd_diagnosis::{Coverage, Detail, Entity, Fact, Harm, Symptom, Window, build};
+use qd_diagnosis::{Coverage, Detail, Entity, Fact, Harm, Symptom, Window};
 use qd_kube_client::Client;
 use serde_json::Value;
 
@@ -167,12 +167,13 @@ async fn follow(reader: &Reader<'_>, request: &Request, entry: &Entry) -> Trace 
     let accounts = trace.gaps.iter().cloned().chain([Coverage::complete("path")]);
     let accounts = accounts.map(|coverage| Fact::new(Entity::default(), start, Detail::Coverage(coverage)));
     let end = age::now();
-    trace.window = build!(Window {
+    trace.window = Window {
         scope: format!("{}/{}", reader.client.context(), entry.name.namespace),
         start,
         end,
         facts: scene.facts(end).into_iter().chain(accounts).map(Arc::new).collect(),
-    });
+        ..Window::default()
+    };
     trace.has_stopped_controller = graph
         .nodes
         .iter()

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use qd_core::{HumanDuration, Timestamp};
-use qd_diagnosis::{Coverage, Harm, Symptom, Text, build, text};
+use qd_diagnosis::{Coverage, Harm, Symptom, Text, text};
 use qd_kube_client::{Error as ClientError, percent_encode};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -280,7 +280,7 @@ fn judge(target: &Target, responses: &[Response], is_reachable: bool) -> Traffic
         if affected.len() < responses.len() {
             text = text!("{} in {} of {} tries", text, affected.len(), responses.len());
         }
-        build!(Symptom {
+        Symptom {
             harm,
             text,
             status: match typical.outcome {
@@ -289,7 +289,8 @@ fn judge(target: &Target, responses: &[Response], is_reachable: bool) -> Traffic
             },
             time: typical.time,
             requests: affected.iter().map(|response| response.span.clone()).collect(),
-        })
+            ..Symptom::default()
+        }
     };
     let mut traffic = Traffic::default();
     let failed = Vec::from_iter(responses.iter().filter(|response| failure(response).is_some()));

@@ -15,7 +15,6 @@ use crate::discovery::array;
 
 /// The doubt whether a route that has a URL's host gets that URL's requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RouteDoubt {
     /// A sentence without its full stop.
     pub reason: Text,

@@ -9,7 +9,6 @@ use crate::ObjectName;
 
 /// The thing whose path is investigated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Subject {
     /// A workload, pod, Service, Ingress or HTTPRoute.
     Object {
@@ -84,7 +83,6 @@ impl Subject {
 
 /// The result of the requests that the caller has sent to the subject itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Measurement {
     /// It has sent none, or they did not reach the cluster. The investigation may send its own.
     #[default]
@@ -97,7 +95,6 @@ pub enum Measurement {
 
 /// The question for [`investigate`](super::investigate).
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Request {
     /// The start of the path.
     pub subject: Subject,
@@ -134,7 +131,6 @@ impl Request {
 
 /// The result of a [`Step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StepStatus {
     /// It rules a cause out.
     Passed,
@@ -146,7 +142,6 @@ pub enum StepStatus {
 
 /// A finished check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Step {
     /// Its result.
     pub status: StepStatus,
@@ -166,7 +161,6 @@ pub trait Observer: Sync {
 
 /// The result of an investigation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Trace {
     /// The hops, the symptom and the conditions, for [`qd_diagnosis::diagnose`]. It also has the gaps.
     pub window: Window,
@@ -186,7 +180,6 @@ pub struct Trace {
 
 /// The reason why there is no path to investigate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The named object does not exist.
     #[error("{object} not found in namespace {}{}", .object.namespace, hint(.similar, .namespaces))]

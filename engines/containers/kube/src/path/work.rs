@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_catalog::Tag;
 use qd_core::{HumanDuration, Timestamp};
-use qd_diagnosis::{Coverage, Harm, Step, Symptom, Usage, Visibility, build, list, text};
+use qd_diagnosis::{Coverage, Harm, Step, Symptom, Usage, Visibility, list, text};
 
 use super::{
     graph::{Graph, Node},
@@ -50,16 +50,15 @@ fn refusal_symptom(survey: &Survey, node: &Node, start: Timestamp) -> Option<Sym
     // Scanners request many pages that have never existed.
     let is_clients = |request: &&&LoggedRequest| request.route == last.route && request.time < start;
     let is_refused = requests.iter().all(|request| request.status == last.status);
-    (is_refused && requests.iter().filter(is_clients).count() >= MIN_REFUSALS).then(|| {
-        build!(Symptom {
-            text: text!(
-                "all requests to {} get {}",
-                node.name.to_string(),
-                u32::from(last.status)
-            ),
-            status: Some(last.status),
-            requests: vec![last.time..=last.time],
-        })
+    (is_refused && requests.iter().filter(is_clients).count() >= MIN_REFUSALS).then(|| Symptom {
+        text: text!(
+            "all requests to {} get {}",
+            node.name.to_string(),
+            u32::from(last.status)
+        ),
+        status: Some(last.status),
+        requests: vec![last.time..=last.time],
+        ..Symptom::default()
     })
 }
 
@@ -85,13 +84,14 @@ fn logged_symptom(survey: &Survey, node: &Node, harm: &Step) -> Option<Symptom> 
     };
     let latest = &affected[affected.len().saturating_sub(Symptom::MAX_COMPARED)..];
     let span = |request: &&LoggedRequest| request.time.before(request.duration.unwrap_or_default())..=request.time;
-    Some(build!(Symptom {
+    Some(Symptom {
         harm: if is_slow { Harm::Delay } else { Harm::Failure },
         text: text!("requests to {} {}", node.name.to_string(), result),
         status: (!is_slow).then_some(last.status),
         time,
         requests: latest.iter().map(span).collect(),
-    }))
+        ..Symptom::default()
+    })
 }
 
 fn has_success(survey: &Survey, node: &Node, since: Timestamp) -> bool {

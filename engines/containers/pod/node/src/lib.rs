@@ -19,7 +19,6 @@ pub use host::{Command, NodeState, PodHost, Snapshot};
 
 /// The error that ends a [`PodHost`] or fails one of its commands.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An option, a certificate or the existing Node object cannot be used.
     #[error("{0}")]

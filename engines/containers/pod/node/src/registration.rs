@@ -203,7 +203,7 @@ impl Registration {
             "nodeInfo": {
                 "architecture": ARCH, "operatingSystem": OS, "osImage": "WASI", "machineID": self.machine_id,
                 "kubeletVersion": KUBELET_VERSION,
-                "containerRuntimeVersion": concat!("qd://", qd_version::version!()),
+                "containerRuntimeVersion": concat!("qd://", env!("CARGO_PKG_VERSION")),
             },
         }});
         self.client

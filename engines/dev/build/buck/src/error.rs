@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// A failure to evaluate a project. It is displayed as `file:line: message`, and may quote build files unescaped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Error {
     /// The place in a build file or configuration file, if there is one.
     pub location: Option<Location>,

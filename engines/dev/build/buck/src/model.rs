@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 /// The targets to evaluate, and everything that the result depends on besides files.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Request {
     /// The absolute path of the project, from [`find_root`](crate::find_root).
     pub root: PathBuf,
@@ -29,7 +28,6 @@ pub struct Request {
 
 /// The actions that build the requested targets.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Plan {
     /// Exactly the actions that the targets' outputs and commands need.
     pub actions: Vec<Action>,
@@ -53,7 +51,6 @@ pub struct Plan {
 
 /// A requested target.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Target {
     /// The name, such as `//app:main`, or `cell//app:main` outside the root cell.
     pub label: String,
@@ -71,7 +68,6 @@ pub struct Target {
 
 /// A declared target that has not been analysed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TargetSummary {
     /// The name, as in [`Target::label`].
     pub label: String,
@@ -83,7 +79,6 @@ pub struct TargetSummary {
 
 /// The `CommandExecutorConfig` of an execution platform.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExecutionPlatform {
     /// Whether actions may run on this machine. Actions with `local_only` always do.
     pub local_enabled: bool,

@@ -15,7 +15,6 @@ pub struct Location {
 
 /// A node of the graph: a turbo task, or one step of a BUCK rule.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Action {
     /// The unique name, such as `web#build` or `//app:main (link)`.
     pub id: String,
@@ -55,7 +54,6 @@ pub struct Action {
 
 /// The work of an action.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub enum Operation {
     /// Nothing. The action still has a key, so it passes changes on.
     #[default]
@@ -75,7 +73,6 @@ pub enum Operation {
 
 /// A program with its complete environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Command {
     /// The program and its arguments. No shell interprets them.
     pub arguments: Vec<String>,
@@ -96,7 +93,6 @@ pub struct Command {
 
 /// The standard input of a command. [`ProcessControl`](crate::ProcessControl) writes to an open one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum InputMode {
     /// `/dev/null`.
     #[default]
@@ -109,7 +105,6 @@ pub enum InputMode {
 
 /// A selection of files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum FileSet {
     /// These files, and everything in these directories. A missing one is an error.
     Paths(Vec<String>),
@@ -132,7 +127,6 @@ pub enum FileSet {
 
 /// The files that an action produces.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub enum Outputs {
     /// No files. The log is still cached.
     #[default]
@@ -150,7 +144,6 @@ pub enum Outputs {
 
 /// The machines on which an action may run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Placement {
     /// This machine only.
     #[default]
@@ -162,7 +155,6 @@ pub enum Placement {
 /// The part of an action's log that a headless build prints, as in turbo's `outputLogs`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum LogMode {
     /// All of it, also from the cache.
     #[default]

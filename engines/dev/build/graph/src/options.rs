@@ -14,7 +14,6 @@ use crate::{ProcessControl, RemoteCache, RemoteExecutor};
 
 /// The settings of an [`Executor`](crate::Executor).
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct RunOptions {
     /// The maximum number of actions in progress. Default: the number of CPUs.
     pub jobs: usize,

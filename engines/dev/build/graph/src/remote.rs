@@ -6,7 +6,6 @@ use crate::{Action, CancelToken, Command, Digest, InputFile};
 
 /// The failure of a remote call. The message is shown to the user, so it must hold no token.
 #[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
 pub enum RemoteError {
     /// The server is unreachable or denies access. The build warns once and stops using it.
     #[error("{0}")]

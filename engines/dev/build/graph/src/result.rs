@@ -108,7 +108,6 @@ pub enum ResultSource {
 /// One cause of a run. Differences are relative to the action's last successful result in this checkout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind", content = "name")]
-#[non_exhaustive]
 pub enum Reason {
     /// No earlier result is recorded.
     FirstRun,
@@ -163,7 +162,6 @@ impl fmt::Display for Reason {
 
 /// The outcome of one action.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ActionResult {
     /// The action's ID.
     pub id: String,
@@ -193,7 +191,6 @@ pub struct ActionResult {
 
 /// The outcome of a build.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct BuildResult {
     /// The results, in the order of [`Graph::actions`](crate::Graph::actions).
     pub actions: Vec<ActionResult>,
@@ -272,7 +269,6 @@ pub enum CacheStatus {
 
 /// The prediction of a dry run for one action.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ActionPreview {
     /// The action's ID.
     pub id: String,

@@ -15,7 +15,6 @@ pub(crate) fn invalid(setting: &str, cause: impl ToString) -> ConfigError {
 
 /// The settings of a Turborepo remote cache.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct HttpCacheConfig {
     /// The server's URL, without `/v8/artifacts`.
     pub api: String,
@@ -33,7 +32,6 @@ pub struct HttpCacheConfig {
 
 /// The settings of a Remote Execution API server.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct ReapiConfig {
     /// The platform properties of every action.
     pub properties: BTreeMap<String, String>,

@@ -52,7 +52,7 @@ impl Transport {
             tls.alpn_protocols = vec![b"h2".to_vec()];
             client = client.http2_prior_knowledge().no_proxy();
         }
-        let client = client.user_agent(concat!("quarterdeck/", qd_version::version!()));
+        let client = client.user_agent(concat!("quarterdeck/", env!("CARGO_PKG_VERSION")));
         let client = client.tls_backend_preconfigured(tls).connect_timeout(CONNECT_TIMEOUT);
         let client = client.tcp_keepalive(IDLE_TIMEOUT).build()?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

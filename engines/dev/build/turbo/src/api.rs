@@ -10,7 +10,6 @@ pub type Environment = BTreeMap<OsString, OsString>;
 
 /// The arguments of `turbo run`.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Request {
     /// Task names such as `build`, `web#build` or `//#lint`.
     pub tasks: Vec<String>,
@@ -51,7 +50,6 @@ pub enum EnvMode {
 }
 
 /// The result of planning.
-#[non_exhaustive]
 pub struct Plan {
     /// One action for each task, sorted by ID. The list is empty if the filters select no task.
     pub actions: Vec<Action>,
@@ -62,7 +60,6 @@ pub struct Plan {
 
 /// A task name that can be requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct RunnableTask {
     /// The name, such as `build`.
     pub name: String,
@@ -85,7 +82,6 @@ pub struct LocalCacheSettings {
 
 /// The remote cache settings from turbo.json, `.turbo/config.json` and the environment, in rising precedence.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct RemoteCacheSettings {
     /// The server. `None` means that no remote cache is configured, or that it is disabled.
     pub url: Option<String>,
@@ -105,7 +101,6 @@ pub struct RemoteCacheSettings {
 
 /// An invalid repository or request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub struct Error {
     /// The message, without the location.
     pub message: String,

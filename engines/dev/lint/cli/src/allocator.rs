@@ -4,7 +4,6 @@ use std::alloc::{GlobalAlloc, Layout, System};
 
 /// The system's allocator. An executable does not need to install it.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Allocator;
 
 impl Allocator {

@@ -22,7 +22,7 @@ pub fn main(mut arguments: Vec<OsString>) -> ExitCode {
     let rest = arguments.split_off(arguments.len().min(1));
     let result = match (arguments.first().and_then(|word| word.to_str()), rest.is_empty()) {
         (Some("serve"), true) => serve::run(),
-        (Some("version" | "--version"), true) => writeln!(std::io::stdout(), "{NAME} {}", qd_version::version!()),
+        (Some("version" | "--version"), true) => writeln!(std::io::stdout(), "{NAME} {}", env!("CARGO_PKG_VERSION")),
         (Some("search"), _) => return qd_search::rg(rest, "qd search").into(),
         _ => {
             eprintln!("{NAME}: qd fleet starts this program on other hosts; expected serve, search or version");

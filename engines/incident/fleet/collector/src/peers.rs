@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_diagnosis::{Call, Clients, Detail, Endpoint, Entity, Fact, build};
+use qd_diagnosis::{Call, Clients, Detail, Endpoint, Entity, Fact};
 use qd_host_model::{Protocol, Socket, SocketState};
 
 const RETENTION: Duration = Duration::from_secs(60);
@@ -67,12 +67,21 @@ impl Peers {
         for (local, client) in self.clients.keys() {
             accepted.entry(Endpoint::Tcp(*local, None)).or_default().push(*client);
         }
-        let accepted = accepted
-            .into_iter()
-            .map(|(endpoint, ips)| Detail::Accepts(build!(Clients { endpoint, ips })));
+        let accepted = accepted.into_iter().map(|(endpoint, ips)| {
+            Detail::Accepts(Clients {
+                endpoint,
+                ips,
+                ..Clients::default()
+            })
+        });
         let called = self.servers.keys().map(|server| Endpoint::Tcp(*server, None));
         let all = called
-            .map(|endpoint| Detail::Calls(build!(Call { endpoint })))
+            .map(|endpoint| {
+                Detail::Calls(Call {
+                    endpoint,
+                    ..Call::default()
+                })
+            })
             .chain(accepted);
         all.map(move |detail| Arc::new(Fact::new(Entity::default(), since, detail)))
     }

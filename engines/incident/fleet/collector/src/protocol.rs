@@ -32,7 +32,6 @@ pub const REFUSAL: &str = "there cannot serve this request";
 /// A request of qd.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum Request {
     /// Returns [`Message::Clock`], also during a query. It keeps the collector from exiting.
     Clock,
@@ -54,7 +53,6 @@ pub enum Request {
 /// The fields of a `qd_why::Question`, which itself would ignore unknown ones. Times are on the host's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct WhyQuery {
     /// The target as it is typed. The default is the host's worst problem.
     pub target: Option<String>,
@@ -82,7 +80,6 @@ pub enum RequestLimit {
 /// A message of a collector.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "message", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Message {
     /// The first message.
     Hello {
@@ -163,7 +160,6 @@ impl Message {
 /// The kind of a [`Message::Notice`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum NoticeKind {
     /// Entries are missing.
     Omission,
@@ -203,7 +199,6 @@ pub(crate) struct FilePosition {
 /// The state of a host. Shares are in percent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Status {
     /// The host's clock when this was sent.
     pub time: Timestamp,
@@ -231,7 +226,6 @@ pub struct Status {
 /// A window without its facts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WindowHeader {
     /// Changes whenever the facts do.
     pub revision: u64,
@@ -244,7 +238,6 @@ pub struct WindowHeader {
 /// A problem of a host. The fields are those of `qd_host_model::Finding`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the host's model documents them")]
 pub struct Finding {
     pub rule: String,
@@ -340,7 +333,6 @@ impl Status {
 /// What a query returns.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LogOutput {
     /// The entries, in the order of their times.
     #[default]
@@ -356,7 +348,6 @@ pub enum LogOutput {
 /// A query on a host's logs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct LogQuery {
     /// Files, directories, patterns and `journal://[unit]`. Without any, the host's usual logs are read.
     pub paths: Vec<String>,
@@ -410,7 +401,6 @@ pub struct LogQuery {
 /// An entry of a log, with the lines that continue it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LogEntry {
     /// The corrected time.
     pub time: Option<Timestamp>,
@@ -436,7 +426,6 @@ pub struct LogEntry {
 /// Entries with the same values or pattern.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LogGroup {
     /// The fields' values, or the pattern alone.
     pub values: Vec<String>,
@@ -458,7 +447,6 @@ pub struct LogGroup {
 /// What a query has read and left out.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LogSummary {
     /// The number of entries that match.
     pub matched: u64,

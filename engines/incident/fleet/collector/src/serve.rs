@@ -56,7 +56,7 @@ pub(crate) fn run() -> io::Result<()> {
     limit.current = limit.maximum;
     let _unchanged = rustix::process::setrlimit(rustix::process::Resource::Nofile, limit);
     let mut output = Output(Arc::new(Mutex::new(BufWriter::with_capacity(64 << 10, io::stdout()))));
-    let version = qd_version::version!().to_owned();
+    let version = env!("CARGO_PKG_VERSION").to_owned();
     output.reply(Message::Hello { version })?;
     // This thread only watches the input, so that it can exit while the output is blocked.
     let (alive, activity) = mpsc::sync_channel(1);
@@ -108,7 +108,7 @@ fn respond(requests: &mpsc::Receiver<serde_json::Result<Request>>, output: &mut 
                 let mut output = output.clone();
                 std::thread::Builder::new().spawn(move || crate::why::run(&query, &mut output))?;
             }
-            Err(error) => output.fail(format!("qd {} {REFUSAL}: {error}", qd_version::version!()))?,
+            Err(error) => output.fail(format!("qd {} {REFUSAL}: {error}", env!("CARGO_PKG_VERSION")))?,
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ const ENVELOPE_BYTES: usize = 1024;
 pub(crate) fn run(query: &WhyQuery, output: &mut dyn Sink) -> io::Result<()> {
     let mut reply = |message| output.send(message).and_then(|()| output.flush());
     let answer = query.target.as_deref().map(str::parse).transpose().and_then(|target| {
-        let question = qd_diagnosis::build!(Question {
+        let question = Question {
             target,
             since: query.since,
             until: query.until,
@@ -24,8 +24,9 @@ pub(crate) fn run(query: &WhyQuery, output: &mut dyn Sink) -> io::Result<()> {
             requests: match query.requests {
                 Some(RequestLimit::Count(count)) => Some(count),
                 Some(RequestLimit::Harmless) | None => None,
-            }
-        });
+            },
+            ..Question::default()
+        };
         qd_why::investigate(&question, &mut |check| reply(Message::Step(check.clone())).is_ok())
     });
     reply(match answer {
@@ -61,7 +62,7 @@ mod tests {
     use std::sync::Arc;
 
     use qd_core::Timestamp;
-    use qd_diagnosis::{Detail, Entity, Fact, Window, build};
+    use qd_diagnosis::{Detail, Entity, Fact, Window};
 
     use super::*;
 
@@ -69,10 +70,14 @@ mod tests {
     fn facts_are_sent_whole_or_not_at_all() {
         for (bytes, windows) in [(1000, 2), (MAX_MESSAGE_BYTES / 2, 0)] {
             let fact = Fact::new(Entity::default(), Timestamp(0), Detail::Note("x".repeat(bytes).into()));
-            let window = build!(Window {
-                facts: vec![Arc::new(fact)]
+            let window = Window {
+                facts: vec![Arc::new(fact)],
+                ..Window::default()
+            };
+            let answer = shortened(Answer {
+                facts: vec![window; 2],
+                ..Answer::default()
             });
-            let answer = shortened(build!(Answer { facts: vec![window; 2] }));
             assert_eq!(answer.facts.len(), windows);
         }
     }

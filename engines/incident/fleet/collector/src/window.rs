@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Coverage, Detail, Endpoint, Entity, Fact, LISTENERS_AREA, build, text};
+use qd_diagnosis::{Coverage, Detail, Endpoint, Entity, Fact, LISTENERS_AREA, text};
 use serde_json::Value;
 
 use crate::protocol::{MAX_MESSAGE_BYTES, MAX_TEXT_BYTES, clip};
@@ -67,11 +67,12 @@ pub fn limit_facts(facts: &mut Vec<Arc<Fact>>) {
     let dropped = Vec::from_iter(facts.extract_if(.., |_| is_kept.next() != Some(true)));
     if !dropped.is_empty() {
         let has_listeners = dropped.iter().any(|fact| is_tcp_listener(fact));
-        let gap = build!(Coverage {
+        let gap = Coverage {
             area: if has_listeners { LISTENERS_AREA } else { "facts" }.to_owned(),
             reason: Some(text!("{} facts exceed the limit for one host", dropped.len())),
             remedy: Some(text!("run `qd host findings` there")),
-        });
+            ..Coverage::default()
+        };
         facts.push(Arc::new(Fact::new(
             Entity::default(),
             Timestamp(0),
@@ -91,16 +92,26 @@ mod tests {
     fn a_cut_keeps_the_errors_and_is_a_gap() {
         let fact = |detail| Arc::new(Fact::new(Entity::default(), Timestamp(0), detail));
         let endpoint = Endpoint::Tcp(([0; 4], 80).into(), None);
-        let mut facts = vec![fact(Detail::Listens(build!(Listener { endpoint }))); 9000];
-        let error = build!(Condition {
+        let mut facts = vec![
+            fact(Detail::Listens(Listener {
+                endpoint,
+                ..Listener::default()
+            }));
+            9000
+        ];
+        let error = Condition {
             severity: Severity::Error,
-            summary: "é".repeat(1 << 20).into()
-        });
+            summary: "é".repeat(1 << 20).into(),
+            ..Condition::default()
+        };
         facts.push(fact(Detail::Condition(error.into())));
         limit_facts(&mut facts);
         assert!(serde_json::to_vec(&facts).unwrap().len() < MAX_MESSAGE_BYTES);
         assert!(matches!(facts[MAX_FACTS - 1].detail, Detail::Condition(_)));
-        let window = build!(Window { facts });
+        let window = Window {
+            facts,
+            ..Window::default()
+        };
         let gaps = Vec::from_iter(window.coverage().map(|it| (&*it.area, it.visibility)));
         assert_eq!(gaps, [(LISTENERS_AREA, Visibility::Hidden)]);
     }

@@ -53,7 +53,6 @@ pub(super) type Defaults = BTreeMap<&'static str, Setting>;
 
 /// The directory and the environment in which Ansible would run.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct AnsibleContext {
     /// The working directory.
     pub directory: PathBuf,

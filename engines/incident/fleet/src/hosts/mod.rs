@@ -25,7 +25,6 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The reason why hosts cannot be chosen.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SelectionError {
     /// A name or range is invalid.
     #[error(transparent)]
@@ -106,7 +105,6 @@ fn read_text(path: &Path) -> Result<String> {
 
 /// A host of a fleet.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Target {
     /// Its name in all output.
     pub name: String,
@@ -120,7 +118,6 @@ pub struct Target {
 
 /// The ways in which a user names hosts.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Selection {
     /// Names with ranges, patterns or groups. `!` before one excludes its hosts, and `&` keeps only those.
     pub patterns: Vec<String>,

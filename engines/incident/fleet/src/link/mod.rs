@@ -32,7 +32,6 @@ use crate::{Target, fleet::Shared};
 
 /// The reason why a host gives no answer. The texts have no control characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HostError {
     /// The connection failed or was lost.
     #[error("{0}")]

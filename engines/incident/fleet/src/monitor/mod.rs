@@ -30,7 +30,6 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The configuration of a [`FleetEngine`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FleetConfig {
     /// The hosts.
     pub selection: Selection,
@@ -59,7 +58,6 @@ impl FleetConfig {
 
 /// A request of the user.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Command {
     /// Tries again at once whatever has failed.
     Retry,
@@ -79,7 +77,6 @@ pub enum Command {
 
 /// The state of the engine.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// The hosts and their findings.
     pub overview: Arc<Overview>,

@@ -106,7 +106,10 @@ mod tests {
         let added = [(1, 0), (1, 0), (2, 3), (2, 3), (2, 3), (3, 60_000)].map(|(task, millis)| {
             id += 1;
             let position = Timestamp(millis * 1_000_000);
-            let entry = qd_diagnosis::build!(LogEntry { time: Some(position) });
+            let entry = LogEntry {
+                time: Some(position),
+                ..LogEntry::default()
+            };
             known.insert(&TimelineEntry {
                 id,
                 index: 0,

@@ -35,7 +35,6 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// A query on some hosts.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct LogRequest {
     /// The indexes of the hosts.
     pub hosts: Vec<usize>,
@@ -45,7 +44,6 @@ pub struct LogRequest {
 
 /// An entry of the timeline.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct TimelineEntry {
     /// An ID that no other entry has.
     pub id: u64,
@@ -65,7 +63,6 @@ pub struct TimelineEntry {
 
 /// The results of a query so far.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Timeline {
     /// The newest entries, oldest first.
     pub entries: Vec<Arc<TimelineEntry>>,

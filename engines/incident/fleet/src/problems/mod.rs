@@ -20,7 +20,6 @@ use self::released::{CONNECT_FAILURE, SUBJECT_LABEL, is_released, summarise, wit
 
 /// A finding that one or more hosts have.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Problem {
     /// The rule's name.
     pub rule: String,

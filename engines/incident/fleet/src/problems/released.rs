@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use qd_diagnosis::{Call, CallFailure, Condition, Detail, Endpoint, ProcessName, Step, build};
+use qd_diagnosis::{Call, CallFailure, Condition, Detail, Endpoint, ProcessName, Step};
 use qd_fleet_collector::protocol::Finding;
 use qd_host_model::Edge;
 
@@ -20,12 +20,13 @@ pub(super) fn is_released(step: &Step) -> bool {
 fn failing_call(sentence: &str, address: &Endpoint) -> Option<Detail> {
     let edge = Edge::from_evidence(sentence).filter(|edge| edge.address == address.to_string())?;
     let mut failures = [CallFailure::Refused, CallFailure::Unreachable, CallFailure::TimedOut].into_iter();
-    Some(Detail::Calls(build!(Call {
+    Some(Detail::Calls(Call {
         failure: Some(failures.find(|it| edge.failure.as_deref() == Some(it.as_str()))?),
         client: ProcessName::new(edge.client, edge.client_pid),
         server: edge.server.map(|name| ProcessName::new(name, edge.server_pid)),
         endpoint: address.clone(),
-    })))
+        ..Call::default()
+    }))
 }
 
 /// Returns a condition that renders as this finding.
@@ -43,7 +44,7 @@ pub(crate) fn condition_from(finding: &Finding) -> Condition {
     let labels = labels
         .into_iter()
         .chain(finding.unit.clone().map(|unit| (UNIT_LABEL, unit)));
-    build!(Condition {
+    Condition {
         rule: finding.rule.clone(),
         severity: finding.severity,
         summary: finding.summary.clone().into(),
@@ -55,7 +56,8 @@ pub(crate) fn condition_from(finding: &Finding) -> Condition {
             .map(|name| ProcessName::new(name, finding.culprit_pid)),
         labels: BTreeMap::from_iter(labels.map(|(name, value)| (name.to_owned(), value))),
         endpoint,
-    })
+        ..Condition::default()
+    }
 }
 
 /// Removes what identifies a process or container on one host: `nginx[812]`, and long hexadecimal IDs.

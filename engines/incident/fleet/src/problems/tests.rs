@@ -2,7 +2,7 @@
 
 use qd_diagnosis::{
     Address, Basis, Call, CallFailure, Clients, Condition, Coverage, Endpoint, Entity, Fact, Link, Listener,
-    ListenerState, LoggedErrors, Verdict, build,
+    ListenerState, LoggedErrors, Verdict,
 };
 use qd_facts::{FactDecoder, FactEncoder};
 
@@ -29,13 +29,14 @@ fn fact(name: &str, detail: Detail) -> Fact {
 }
 
 fn condition(name: &str, role: Role, summary: Text, edit: impl FnOnce(&mut Condition)) -> Fact {
-    let mut condition = build!(Condition {
+    let mut condition = Condition {
         rule: "test".into(),
         key: name.into(),
         severity: Severity::Error,
         role,
-        summary
-    });
+        summary,
+        ..Condition::default()
+    };
     edit(&mut condition);
     fact(name, Detail::Condition(condition.into()))
 }
@@ -43,24 +44,32 @@ fn condition(name: &str, role: Role, summary: Text, edit: impl FnOnce(&mut Condi
 fn listens(name: &str, address: &str, state: ListenerState) -> Fact {
     let mut fact = fact(
         name,
-        Detail::Listens(build!(Listener {
+        Detail::Listens(Listener {
             endpoint: tcp(address),
-            state
-        })),
+            state,
+            ..Listener::default()
+        }),
     );
     fact.until = (state == ListenerState::Closed).then_some(at(61));
     fact
 }
 
 fn calls(name: &str, endpoint: Endpoint) -> Fact {
-    fact(name, Detail::Calls(build!(Call { endpoint })))
+    fact(
+        name,
+        Detail::Calls(Call {
+            endpoint,
+            ..Call::default()
+        }),
+    )
 }
 
 fn app(address: &str, failure: CallFailure) -> Vec<Fact> {
-    let call = Detail::Calls(build!(Call {
+    let call = Detail::Calls(Call {
         endpoint: tcp(address),
-        failure: Some(failure)
-    }));
+        failure: Some(failure),
+        ..Call::default()
+    });
     vec![
         listens("shop", "0.0.0.0:8080", ListenerState::Open),
         condition(address, Role::Latent, text!("Connections fail"), |it| {
@@ -82,16 +91,18 @@ fn hosts<const N: usize>(all: [(&str, Vec<Fact>); N]) -> Vec<HostState> {
     let host = |((name, mut facts), number): ((&str, Vec<Fact>), u8)| {
         let mut state = HostState::new(target(name, ""));
         (state.phase, state.ssh_addresses) = (Phase::Up, vec![[10, 0, 0, number].into()]);
-        let address = Detail::Address(build!(Address {
-            ips: state.ssh_addresses.clone()
-        }));
+        let address = Detail::Address(Address {
+            ips: state.ssh_addresses.clone(),
+            ..Address::default()
+        });
         facts.extend([address, Detail::Coverage(Coverage::complete("logs"))].map(|it| fact("", it)));
         let facts = facts.into_iter().map(Arc::new).collect();
-        state.facts = Some(Arc::new(build!(Window {
+        state.facts = Some(Arc::new(Window {
             start: at(60),
             end: at(100),
-            facts
-        })));
+            facts,
+            ..Window::default()
+        }));
         state
     };
     all.into_iter().zip(1..).map(host).collect()
@@ -124,10 +135,11 @@ fn a_stopped_unit_on_a_skewed_host_is_one_problem_for_three_tiers() {
     );
     stopped.correct_times(at(300).0);
     let refused = app(DATABASE, CallFailure::Refused);
-    let accepts = Detail::Accepts(build!(Clients {
+    let accepts = Detail::Accepts(Clients {
         endpoint: tcp("10.0.0.3:8080"),
-        ips: vec![[10, 0, 0, 7].into()]
-    }));
+        ips: vec![[10, 0, 0, 7].into()],
+        ..Clients::default()
+    });
     let mut all = hosts([
         (
             "db1",
@@ -204,10 +216,11 @@ fn loopback_private_and_shared_addresses_do_not_join() {
     for (ip, is_private) in [("127.0.0.1", false), ("172.17.0.1", true), ("10.0.0.2", false)] {
         let address = fact(
             "",
-            Detail::Address(build!(Address {
+            Detail::Address(Address {
                 ips: vec![ip.parse().unwrap()],
-                is_private
-            })),
+                is_private,
+                ..Address::default()
+            }),
         );
         let caller = app(&format!("{ip}:5432"), CallFailure::Refused);
         let found = summaries(&hosts([("db1", vec![address]), ("db2", vec![]), ("app1", caller)]));
@@ -244,9 +257,10 @@ fn a_lost_host_explains_only_unanswered_calls() {
 fn a_server_explains_only_the_errors_that_its_callers_repeat() {
     let logs = |name: &str, message: &str| {
         condition(name, Role::Symptom, text!("{subject} logs: {}", message), |it| {
-            it.evidence = vec![Detail::Logged(build!(LoggedErrors {
-                message: message.into()
-            }))];
+            it.evidence = vec![Detail::Logged(LoggedErrors {
+                message: message.into(),
+                ..LoggedErrors::default()
+            })];
             it.culprit = Some(qd_diagnosis::ProcessName::new(name, None));
         })
     };

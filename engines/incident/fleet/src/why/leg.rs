@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, Fact, Hop, Window, build};
+use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, Fact, Hop, Window};
 use qd_why::Answer;
 
 use super::released;
@@ -85,15 +85,17 @@ fn has_hop(windows: &[Window], address: SocketAddr) -> bool {
 
 /// Returns a window that only states the call to the next host, for facts that lack it or have it redacted.
 fn call(answer: &Answer, address: SocketAddr) -> Window {
-    let hop = build!(Hop {
+    let hop = Hop {
         position: 1,
         caller: Some(0),
         endpoint: Some(Endpoint::Tcp(address, None)),
-    });
+        ..Hop::default()
+    };
     let entity = Entity::new(EntityKind::Resource, address.to_string());
-    build!(Window {
+    Window {
         start: answer.start,
         end: answer.end,
         facts: vec![Arc::new(Fact::new(entity, answer.start, Detail::Hop(hop)))],
-    })
+        ..Window::default()
+    }
 }

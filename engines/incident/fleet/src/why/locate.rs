@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_diagnosis::{Detail, Endpoint, EntityKind, Fact, build};
+use qd_diagnosis::{Detail, Endpoint, EntityKind, Fact};
 use qd_fleet_collector::protocol::{Message, Request};
 use qd_why::{Answer, Question, Sent, SentKind, Target};
 
@@ -165,11 +165,12 @@ impl Directory {
         } else if !named.is_empty() || question.is_passive {
             return named;
         }
-        own.sent.push(build!(Sent {
+        own.sent.push(Sent {
             kind: SentKind::Lookup,
             peer: "this machine's resolver".to_owned(),
-            count: 1
-        }));
+            count: 1,
+            ..Sent::default()
+        });
         let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))).await;
         self.owners(&Vec::from_iter(found.into_iter().flatten().flatten().map(|it| it.ip())))
     }

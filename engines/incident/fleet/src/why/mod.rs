@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 
 use futures::{FutureExt, future::LocalBoxFuture};
 use qd_core::Timestamp;
-use qd_diagnosis::build;
 use qd_fleet_collector::protocol::{Message, REFUSAL, Request, RequestLimit, WhyQuery};
 use qd_why::{Answer, Check, Outcome, Question, SentKind, Target, USUAL_REQUESTS};
 
@@ -30,7 +29,6 @@ const TOO_OLD: &str = "its qd is too old for `qd why`: upgrade it there";
 
 /// The merged answers of the hosts on a path.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct FleetAnswer {
     /// The answer, on this machine's clock. Its texts name the hosts, and may have control characters.
     pub answer: Answer,
@@ -40,7 +38,6 @@ pub struct FleetAnswer {
 
 /// The reason why an investigation has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum WhyError {
     /// The host, and its error about the target.
     #[error("{0}: {1}")]
@@ -105,9 +102,10 @@ impl<'a> Trace<'a> {
         self.legs.push(leg);
         while let Some((next, address)) = self.next_host().await {
             let host = &next.target.name;
-            progress(&build!(Check {
-                text: format!("{address} is on {host}; continuing there")
-            }));
+            progress(&Check {
+                text: format!("{address} is on {host}; continuing there"),
+                ..Check::default()
+            });
             match self.continue_on(first, next, address, progress).await {
                 Ok(leg) => self.legs.push(leg.called_at(address)),
                 Err(error) => {
@@ -263,13 +261,14 @@ impl Host {
         };
         let [since, until] =
             [question.since, question.until].map(|time| Some(Timestamp(time?.0.saturating_add(offset))));
-        let query = build!(WhyQuery {
+        let query = WhyQuery {
             target: question.target.as_ref().map(Target::to_string),
             since,
             until,
             is_passive: question.is_passive,
-            requests: request_limit(question)
-        });
+            requests: request_limit(question),
+            ..WhyQuery::default()
+        };
         let (mut budget, mut steps) = (Budget::new(self.shared.settings.timeout), 0);
         budget
             .spend(collector.stream(&Request::Why(Box::new(query))))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use qd_core::Severity;
 use qd_diagnosis::{
-    Claim, Condition, Detail, Entity, EntityKind, Fact, Harm, Hop, ProcessName, Strength, Symptom, Window, build,
+    Claim, Condition, Detail, Entity, EntityKind, Fact, Harm, Hop, ProcessName, Strength, Symptom, Window,
 };
 use qd_host_model::Finding;
 use qd_why::{Answer, Outcome};
@@ -16,12 +16,11 @@ pub(super) fn windows(answer: &Answer) -> Vec<Window> {
         Outcome::Unexplained => Some(Strength::Symptom),
         _ => None,
     };
-    let window = |finding: &Finding| {
-        build!(Window {
-            start: answer.start,
-            end: answer.end,
-            facts: facts(finding, strength.take()),
-        })
+    let window = |finding: &Finding| Window {
+        start: answer.start,
+        end: answer.end,
+        facts: facts(finding, strength.take()),
+        ..Window::default()
     };
     answer.findings.iter().map(window).collect()
 }
@@ -34,17 +33,19 @@ fn facts(finding: &Finding, strength: Option<Strength>) -> Vec<Arc<Fact>> {
         // The type of harm sets the least severity of the diagnosis.
         let is_failure = finding.severity >= Severity::Error;
         let harm = if is_failure { Harm::Failure } else { Harm::Delay };
-        condition.claim = Some(Box::new(build!(Claim {
+        condition.claim = Some(Box::new(Claim {
             harm,
             strength,
             hop: Some(0),
             is_symptom_stated: true,
-        })));
+            ..Claim::default()
+        }));
         details.push(Detail::Hop(Hop::default()));
-        details.push(Detail::Symptom(build!(Symptom {
+        details.push(Detail::Symptom(Symptom {
             harm,
-            time: Symptom::SLOW
-        })));
+            time: Symptom::SLOW,
+            ..Symptom::default()
+        }));
     }
     details.push(Detail::Condition(Arc::new(condition)));
     let fact = |detail| {
@@ -64,7 +65,7 @@ fn condition(finding: &Finding) -> Condition {
         .iter()
         .map(|sentence| Detail::Note(sentence.clone().into()));
     let culprit = finding.culprit.as_ref();
-    build!(Condition {
+    Condition {
         rule: finding.rule.clone(),
         severity: finding.severity,
         summary: finding.summary.clone().into(),
@@ -73,5 +74,6 @@ fn condition(finding: &Finding) -> Condition {
         culprit: culprit.map(|culprit| ProcessName::new(&culprit.name, culprit.pid)),
         began_earlier: finding.began_earlier,
         labels: BTreeMap::from_iter(labels),
-    })
+        ..Condition::default()
+    }
 }

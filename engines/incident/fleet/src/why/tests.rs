@@ -13,61 +13,68 @@ const DB: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::
 
 /// Returns the answer of a released collector.
 fn released(outcome: Outcome, times: &[(&str, u64)]) -> Answer {
-    let finding = build!(Finding {
+    let finding = Finding {
         summary: "slow".into(),
-        advice: Some("Next: top".into())
-    });
-    let hop = |(name, seconds): &(&str, u64)| {
-        build!(HopTime {
-            name: (*name).into(),
-            time: Some(Duration::from_secs(*seconds))
-        })
+        advice: Some("Next: top".into()),
+        ..Finding::default()
     };
-    build!(Answer {
+    let hop = |(name, seconds): &(&str, u64)| HopTime {
+        name: (*name).into(),
+        time: Some(Duration::from_secs(*seconds)),
+        ..HopTime::default()
+    };
+    Answer {
         outcome,
         findings: Vec::from_iter((outcome != Outcome::NoProblem).then_some(finding)),
-        times: times.iter().map(hop).collect()
-    })
+        times: times.iter().map(hop).collect(),
+        ..Answer::default()
+    }
 }
 
 /// Returns the answer of a collector that sends facts. Its entry fails, and calls `DB` if `is_caller`.
 fn with_facts(outcome: Outcome, is_caller: bool) -> Answer {
     let mut details = vec![Detail::Hop(Hop::default())];
     details.extend(is_caller.then(|| {
-        Detail::Hop(build!(Hop {
+        Detail::Hop(Hop {
             position: 1,
             caller: Some(0),
-            endpoint: Some(Endpoint::Tcp(DB, Some(7)))
-        }))
+            endpoint: Some(Endpoint::Tcp(DB, Some(7))),
+            ..Hop::default()
+        })
     }));
     if matches!(outcome, Outcome::Cause | Outcome::Unexplained) {
-        let claim = build!(Claim {
+        let claim = Claim {
             harm: Harm::Failure,
             strength: if outcome == Outcome::Cause {
                 Strength::Likely
             } else {
                 Strength::Symptom
             },
-            hop: Some(0)
-        });
-        details.push(Detail::Symptom(build!(Symptom {
-            text: text!("GET / fails")
-        })));
-        details.push(Detail::Condition(Arc::new(build!(Condition {
+            hop: Some(0),
+            ..Claim::default()
+        };
+        details.push(Detail::Symptom(Symptom {
+            text: text!("GET / fails"),
+            ..Symptom::default()
+        }));
+        details.push(Detail::Condition(Arc::new(Condition {
             severity: Severity::Error,
             summary: text!("{subject} fails"),
             advice: Some(text!("Next: top")),
-            claim: Some(Box::new(claim))
-        }))));
+            claim: Some(Box::new(claim)),
+            ..Condition::default()
+        })));
     }
     let fact = |detail| Arc::new(Fact::new(Entity::new(EntityKind::Program, "app"), Timestamp(0), detail));
-    let window = build!(Window {
-        facts: details.into_iter().map(fact).collect()
-    });
-    build!(Answer {
+    let window = Window {
+        facts: details.into_iter().map(fact).collect(),
+        ..Window::default()
+    };
+    Answer {
         outcome,
-        facts: vec![window]
-    })
+        facts: vec![window],
+        ..Answer::default()
+    }
 }
 
 /// Merges the answer of `web` with that of `db`, which it calls.
@@ -109,23 +116,23 @@ fn the_last_cause_decides() {
 
 #[test]
 fn released_findings_keep_their_fields_and_order() {
-    let finding = |(rule, severity, ended): (&str, Severity, Option<i64>)| {
-        build!(Finding {
-            rule: rule.into(),
-            subject: "shop.service".into(),
-            severity,
-            summary: "shop {subject} {}".into(),
-            evidence: vec!["One.".into(), "Two.".into()],
-            culprit: Some(build!(Culprit {
-                name: "gunicorn".into(),
-                pid: Some(7)
-            })),
-            cgroup: Some("/shop".into()),
-            unit: Some("shop.service".into()),
-            since: Timestamp(3),
-            began_earlier: ended.is_none(),
-            ended: ended.map(Timestamp),
-        })
+    let finding = |(rule, severity, ended): (&str, Severity, Option<i64>)| Finding {
+        rule: rule.into(),
+        subject: "shop.service".into(),
+        severity,
+        summary: "shop {subject} {}".into(),
+        evidence: vec!["One.".into(), "Two.".into()],
+        culprit: Some(Culprit {
+            name: "gunicorn".into(),
+            pid: Some(7),
+            ..Culprit::default()
+        }),
+        cgroup: Some("/shop".into()),
+        unit: Some("shop.service".into()),
+        since: Timestamp(3),
+        began_earlier: ended.is_none(),
+        ended: ended.map(Timestamp),
+        ..Finding::default()
     };
     let mut findings = Vec::from(
         [
@@ -135,10 +142,11 @@ fn released_findings_keep_their_fields_and_order() {
         ]
         .map(finding),
     );
-    let answer = build!(Answer {
+    let answer = Answer {
         outcome: Outcome::Cause,
-        findings: findings.clone()
-    });
+        findings: findings.clone(),
+        ..Answer::default()
+    };
     for finding in &mut findings {
         finding.summary.insert_str(0, "web: ");
     }
@@ -187,7 +195,14 @@ fn no_problem_needs_every_host_that_was_searched() {
         (vec![], Outcome::NoProblem),
         (vec!["db: down".to_owned()], Outcome::CannotTell),
     ] {
-        let merged = merge_one(released(Outcome::NoProblem, &[]), 0, build!(Answer { gaps }));
+        let merged = merge_one(
+            released(Outcome::NoProblem, &[]),
+            0,
+            Answer {
+                gaps,
+                ..Answer::default()
+            },
+        );
         assert_eq!(merged.outcome, expected);
     }
 }
@@ -203,9 +218,10 @@ fn times_move_to_this_clock() {
 #[test]
 fn the_start_is_the_only_host_with_the_target() {
     let host = |(name, ip, unit, port): (&str, &str, &str, u16)| {
-        let listener = build!(Listener {
-            endpoint: Endpoint::Tcp(([0; 4], port).into(), None)
-        });
+        let listener = Listener {
+            endpoint: Endpoint::Tcp(([0; 4], port).into(), None),
+            ..Listener::default()
+        };
         let fact = Fact::new(
             Entity::new(EntityKind::Unit, unit),
             Timestamp(0),
@@ -236,10 +252,11 @@ fn the_start_is_the_only_host_with_the_target() {
         ("pid:80", Err(WhyError::NotFound)),
     ] {
         let (question, mut own) = (
-            build!(Question {
+            Question {
                 target: target.parse().ok(),
-                is_passive: true
-            }),
+                is_passive: true,
+                ..Question::default()
+            },
             Answer::default(),
         );
         assert_eq!(

@@ -338,7 +338,6 @@ impl ManagedService {
 
 #[cfg(test)]
 mod tests {
-    use qd_host_model::with_fields;
 
     use super::*;
 
@@ -389,9 +388,10 @@ mod tests {
     #[test]
     fn listening_settings_are_compared_with_the_servers_listeners() {
         let settings = &Catalog::current().by_name("pgbouncer").unwrap().reload.restart_settings;
-        let listeners = [with_fields!(Socket {
-            local: "127.0.0.1:6432".parse().ok()
-        })];
+        let listeners = [Socket {
+            local: "127.0.0.1:6432".parse().ok(),
+            ..Socket::default()
+        }];
         let compare = |listeners, new| difference(FileKind::Settings(settings, listeners), None, new);
         assert_eq!(
             compare(

@@ -149,19 +149,18 @@ impl<'a> ClientCommand<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use qd_host_model::with_fields;
-
     use super::*;
 
     fn container(name: &str) -> Arc<Container> {
-        Arc::new(with_fields!(Container {
+        Arc::new(Container {
             name: format!("shop-{name}-1"),
             client: "docker",
             project: Some("shop".to_owned()),
             service: Some(name.to_owned()),
             project_directory: Some("/srv/shop".to_owned()),
-            compose_files: vec!["/srv/shop/compose.yaml".to_owned()]
-        }))
+            compose_files: vec!["/srv/shop/compose.yaml".to_owned()],
+            ..Container::default()
+        })
     }
 
     #[test]

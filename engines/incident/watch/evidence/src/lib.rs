@@ -30,15 +30,12 @@ pub use crate::{
     inventory::postmortem::{ServerClue, cron_jobs, logged_program, logged_server, postmortem, presumed_server},
     inventory::services::{ServiceSettings, service_settings},
     logs::lookup::{FoundLog, LogEntry, LoggedRequest, find_logs, journal_tail},
-    logs::viewers::is_traffic_output,
-    requests::RequestOutcome,
 };
 
 const COARSE_TIMING: &str = "Slow responses can be missed, because too few threads can be started.";
 
 /// When failed system calls and response times are traced. Tracing adds to the cost of every system call on the machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tracing {
     /// Never.
     Off,

@@ -8,13 +8,12 @@ use std::{
 };
 
 use aho_corasick::AhoCorasick;
-use qd_core::{Severity, Timestamp};
+use qd_core::Timestamp;
 use qd_diagnosis::{FailedRoute, RecentRequests, RequestSource, Requests};
-use qd_host_model::{evidence::ERROR_WINDOW, with_fields};
+use qd_host_model::evidence::ERROR_WINDOW;
 use qd_logs_entry::ScannedEntry;
 
 use crate::{
-    is_traffic_output,
     tally::{Counts, Event},
     timing::logged::LoggedTime,
 };
@@ -28,9 +27,6 @@ const FAILED_ROUTE_RETENTION: Duration = Duration::from_secs(900);
 const MIN_SERIES: u32 = 5;
 /// Some clients always leave early. From this ratio to the successes, they leave because they wait too long.
 const MAX_ABANDONED_RATIO: f64 = 0.25;
-/// A message about a request names it at its start. A proxy's error quotes it later, and is in its access log too.
-const MAX_WORDS_BEFORE_METHOD: usize = 4;
-const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
 /// The last parts of the paths that monitors request, and the monitors' user agents.
 const CHECK_PATHS: &str = "health healthz healthcheck health-check health_check _health healthy ready readyz readiness \
     live livez liveness alive ping up heartbeat status metrics server-status nginx_status stub_status";
@@ -39,77 +35,12 @@ const CHECK_AGENTS: &str = "kube-probe/|HealthCheck|Health Check|Health-Check|Go
 
 static AGENT_MATCHER: LazyLock<Option<AhoCorasick>> = LazyLock::new(|| AhoCorasick::new(CHECK_AGENTS.split('|')).ok());
 
-/// The end of a request, as a log entry states it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RequestOutcome {
-    /// A response with this HTTP status.
-    Status(u16),
-    /// An error without a status, such as `ERROR GET /cart failed: connection refused`.
-    Failed,
-}
-
-impl RequestOutcome {
-    /// Returns the outcome if the entry describes a request that its writer served.
-    #[must_use]
-    pub fn from_entry(entry: &ScannedEntry<'_>) -> Option<Self> {
-        let outcome = match entry.http_status() {
-            Some(status) => Self::Status(status),
-            None if is_error(entry) && names_request(entry) => Self::Failed,
-            None => return None,
-        };
-        (!is_traffic_output(entry)).then_some(outcome)
-    }
-
-    /// Returns whether an entry below the level of errors reports that a request failed. A retry may have saved it.
-    #[must_use]
-    pub fn is_possible_failure(entry: &ScannedEntry<'_>) -> bool {
-        let is_below_error = entry.level().is_some_and(|level| level < Severity::Error);
-        is_below_error && contains(entry.raw(), b" failed") && entry.http_status().is_none() && names_request(entry)
-    }
-
-    /// Returns the HTTP status, if the entry has one.
-    #[must_use]
-    pub fn status(self) -> Option<u16> {
-        match self {
-            Self::Status(status) => Some(status),
-            Self::Failed => None,
-        }
-    }
-}
-
-fn contains(text: &[u8], part: &[u8]) -> bool {
-    text.windows(part.len()).any(|window| window == part)
-}
-
-fn is_error(entry: &ScannedEntry<'_>) -> bool {
-    match entry.level() {
-        Some(level) => level >= Severity::Error,
-        None => contains(entry.raw(), b" failed"),
-    }
-}
-
-/// Returns whether an entry has a method and a path, as fields or at the start of its message. A client logs whole URLs.
-fn names_request(entry: &ScannedEntry<'_>) -> bool {
-    if !METHODS.iter().any(|method| contains(entry.raw(), method.as_bytes())) {
-        return false;
-    }
-    let is_request = |method: &str, target: &str| METHODS.contains(&method) && target.starts_with('/');
-    let message = entry.message();
-    let words = Vec::from_iter(message.split_whitespace().take(MAX_WORDS_BEFORE_METHOD + 2));
-    // The parser also derives these fields from a URL or request that is quoted anywhere in the text.
-    let has_key = contains(entry.raw(), b"\"path\":") || contains(entry.raw(), b" path=");
-    let fields = || entry.field("method").zip(entry.field("path"));
-    words.windows(2).any(|pair| is_request(pair[0], pair[1]))
-        || has_key && fields().is_some_and(|(method, path)| is_request(&method, &path))
-}
-
 /// A unit of work that was logged without an HTTP status.
 #[derive(Clone, Copy)]
 pub(crate) enum WorkMessage {
-    /// See [`RequestOutcome::Failed`]. It has the hash of its route.
+    /// See [`qd_service_logs::RequestOutcome::Failed`]. It has the hash of its route.
     FailedRequest(u64),
-    /// See [`RequestOutcome::is_possible_failure`].
+    /// See [`qd_service_logs::RequestOutcome::is_possible_failure`].
     PossibleFailure,
     /// A success or failure that the catalogue knows among the program's messages.
     Succeeded,
@@ -168,7 +99,7 @@ impl Request {
         Self {
             status,
             route: route(entry, path),
-            has_request_line: contains(entry.raw(), b"HTTP/"),
+            has_request_line: entry.raw().windows(5).any(|window| window == b"HTTP/"),
             time: LoggedTime::new(entry, status),
             is_health_check: segments(path).next_back().is_some_and(is_check)
                 || AGENT_MATCHER.iter().any(|it| it.is_match(entry.raw())),
@@ -291,11 +222,12 @@ impl RequestTally {
             let failed = self.failed.count_in(second).max(self.failure_messages.count_in(second));
             [self.succeeded.count_in(second), failed]
         };
-        with_fields!(RecentRequests {
+        RecentRequests {
             start: Timestamp(first * 1_000_000_000),
             counts: (first..=last).map(counts_in).collect(),
             failed_routes: self.failed_routes.values().cloned().collect(),
-        })
+            ..RecentRequests::default()
+        }
     }
 
     fn counts(&self) -> impl Iterator<Item = &Counts> {
@@ -321,10 +253,11 @@ impl RequestTally {
         }
         let Some(source) = self.source else {
             // The successes may be in another log, such as the standard output.
-            return Some(with_fields!(Requests {
+            return Some(Requests {
                 uncounted_errors: self.failure_messages.total_from(0).round() as u64,
                 source: RequestSource::OwnLog,
-            }));
+                ..Requests::default()
+            });
         };
         let successes_during = |failures: &Counts| {
             let start = failures
@@ -339,7 +272,7 @@ impl RequestTally {
         } else {
             &self.failed
         };
-        Some(with_fields!(Requests {
+        Some(Requests {
             succeeded: successes_during(failures).round() as u64,
             failed: (failures.total_from(0) + abandoned.unwrap_or(0.0)).round() as u64,
             last_success: self.last_success,
@@ -347,7 +280,8 @@ impl RequestTally {
             uncounted_errors: self.other_errors.total_from(0).round() as u64,
             source,
             recent: self.recent(),
-        }))
+            ..Requests::default()
+        })
     }
 }
 

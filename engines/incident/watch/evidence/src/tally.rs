@@ -8,10 +8,7 @@ use std::{
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Endpoint, Requests};
-use qd_host_model::{
-    evidence::{ERROR_WINDOW, ErrorClass, ErrorMessage, ErrorPattern, LogLine, UpstreamReport},
-    with_fields,
-};
+use qd_host_model::evidence::{ERROR_WINDOW, ErrorClass, ErrorMessage, ErrorPattern, LogLine, UpstreamReport};
 use qd_logs_patterns::{Miner, PatternId};
 
 use crate::{
@@ -359,21 +356,20 @@ impl Tally {
             let from = first + i64::from(series.counts.0.len() > 1);
             let share = series.counts.total_from(from) / self.entries.total_from(from).max(1.0);
             let known = &series.pattern;
-            (count >= MIN_COUNT || known.level == Some(Severity::Fatal)).then(|| {
-                with_fields!(ErrorPattern {
-                    example: known.example.clone(),
-                    level: known.level,
-                    count: count.round() as u64,
-                    seconds: series.counts.0.len() as u32,
-                    share,
-                    is_new: usual.is_none()
-                        && series
-                            .earlier_share
-                            .is_some_and(|earlier| share > USUAL_FACTOR * earlier),
-                    since: known.since,
-                    last: known.last,
-                    usual_since: usual.map(|(first, _)| first),
-                })
+            (count >= MIN_COUNT || known.level == Some(Severity::Fatal)).then(|| ErrorPattern {
+                example: known.example.clone(),
+                level: known.level,
+                count: count.round() as u64,
+                seconds: series.counts.0.len() as u32,
+                share,
+                is_new: usual.is_none()
+                    && series
+                        .earlier_share
+                        .is_some_and(|earlier| share > USUAL_FACTOR * earlier),
+                since: known.since,
+                last: known.last,
+                usual_since: usual.map(|(first, _)| first),
+                ..ErrorPattern::default()
             })
         };
         let mut patterns: Vec<_> = self.series.values().filter_map(publish).collect();

@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::TimeContext;
-use qd_diagnosis::{Coverage, Visibility, build, text};
+use qd_diagnosis::{Coverage, Visibility, text};
 use qd_host_model::{
     Process, Sample,
     details::SampleDetails,
@@ -178,13 +178,14 @@ impl<C: Collector> Worker<C> {
     /// Returns the coverage of the latest result. Without one, the area has the visibility `if_silent`.
     pub(crate) fn coverage(&self, area: &str, if_silent: Visibility) -> Vec<Coverage> {
         let Some(last) = &self.last else {
-            return vec![build!(Coverage {
+            return vec![Coverage {
                 area: area.to_owned(),
                 visibility: if_silent,
                 reason: Some(text!("{} are not checked: reading them has not finished", C::SUBJECT)),
                 remedy: (self.silent_ticks > MAX_SILENT_TICKS)
                     .then(|| text!("look for a hung mount with `qd host df`")),
-            })];
+                ..Coverage::default()
+            }];
         };
         let limits = last
             .notices

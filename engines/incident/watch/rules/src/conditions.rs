@@ -4,7 +4,7 @@ use std::{borrow::Cow, ops::RangeInclusive, time::Duration};
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Condition, Detail, ProcessName};
-use qd_host_model::{Change, ChangeKind, Culprit, Sample, related_changes, with_fields};
+use qd_host_model::{Change, ChangeKind, Culprit, Sample, related_changes};
 
 use crate::{advice, observation::Observation, outage::table::REPLACED_PROGRAM, table::CRASH_LOOP};
 
@@ -96,11 +96,12 @@ fn cited_changes(observation: &Observation, since: Timestamp, sample: &Sample, c
         } else {
             ""
         };
-        Detail::Changed(with_fields!(qd_diagnosis::Change {
+        Detail::Changed(qd_diagnosis::Change {
             time: change.time,
             subject: format!("{noun}{}", change.subject),
             summary: change.summary.clone(),
-        }))
+            ..qd_diagnosis::Change::default()
+        })
     };
     related.into_iter().map(detail).collect()
 }

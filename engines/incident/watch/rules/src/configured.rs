@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Call, Condition, Detail, Endpoint, Entity, EntityKind, Fact, Listener, ListenerState};
-use qd_host_model::{Process, SocketState, evidence::Inventory, is_runtime, with_fields};
+use qd_host_model::{Process, SocketState, evidence::Inventory, is_runtime};
 use qd_services::bound_endpoint;
 
 use crate::{
@@ -30,10 +30,11 @@ pub(crate) fn upstreams(context: &Context<'_>) -> Vec<Arc<Fact>> {
         if let Some(process) = configured.process.as_ref().and_then(|it| context.sample.process(it.id)) {
             let (entity, client) = (context.service_entity(process), process_name(process));
             let call = |endpoint| {
-                Detail::Calls(with_fields!(Call {
+                Detail::Calls(Call {
                     endpoint,
-                    client: client.clone()
-                }))
+                    client: client.clone(),
+                    ..Call::default()
+                })
             };
             facts.extend(
                 configured
@@ -64,7 +65,13 @@ pub(crate) fn hidden_listeners(context: &Context<'_>) -> Vec<Arc<Fact>> {
         let of_user = running.filter(|process| process.info.uid == socket.uid);
         let mut owners = BTreeSet::from_iter(of_user.map(|process| context.service_entity(process)));
         let owner = owners.pop_first().filter(|_| owners.is_empty())?;
-        Some(timeless(&owner, Detail::Listens(with_fields!(Listener { endpoint }))))
+        Some(timeless(
+            &owner,
+            Detail::Listens(Listener {
+                endpoint,
+                ..Listener::default()
+            }),
+        ))
     });
     facts.collect()
 }
@@ -105,11 +112,12 @@ pub(crate) fn listeners(inventory: &Inventory, tracker: &Tracker) -> Vec<Arc<Fac
             let state = ListenerState::Configured;
             facts.push(timeless(
                 entity,
-                Detail::Listens(with_fields!(Listener {
+                Detail::Listens(Listener {
                     endpoint,
                     source,
-                    state
-                })),
+                    state,
+                    ..Listener::default()
+                }),
             ));
         }
     }
@@ -135,14 +143,16 @@ mod tests {
     use super::*;
 
     fn run(name: &str, command: Option<&str>, ppid: u32) -> Process {
-        let info = with_fields!(ProcessInfo {
+        let info = ProcessInfo {
             name: name.to_owned(),
             command: command.map(|command| vec![command.to_owned()]),
-        });
-        with_fields!(Process {
+            ..ProcessInfo::default()
+        };
+        Process {
             info: Arc::new(info),
-            ppid
-        })
+            ppid,
+            ..Process::default()
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ mod tracker;
 use std::{sync::Arc, time::Duration};
 
 use qd_diagnosis::{Fact, IncidentTracker, Report, Window, diagnose};
-use qd_host_model::{Finding, FindingEvent, Interval, Sample, evidence::Evidence, with_fields};
+use qd_host_model::{Finding, FindingEvent, Interval, Sample, evidence::Evidence};
 
 use activity::Activities;
 pub use entities::service_entity;
@@ -183,7 +183,7 @@ impl Detector {
         };
         loop {
             let facts = self.tracker.facts().chain(self.outages.facts()).chain(&evidence.facts);
-            self.window = Arc::new(with_fields!(Window {
+            self.window = Arc::new(Window {
                 scope: sample.machine.hostname.clone(),
                 start,
                 end: sample.time,
@@ -193,7 +193,8 @@ impl Detector {
                     .filter(|it| !containers::is_forwarded_port(evidence, it))
                     .cloned()
                     .collect(),
-            }));
+                ..Window::default()
+            });
             self.report = Arc::new(diagnose(std::slice::from_ref(&self.window)));
             if !self.tracker.acknowledge(&self.report, &self.incidents) {
                 break;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Bytes, HumanDuration, Severity, Timestamp};
-use qd_diagnosis::{Condition, Detail, Entity, ProcessName, Text, build};
+use qd_diagnosis::{Condition, Detail, Entity, ProcessName, Text};
 use qd_host_model::{
     Cgroup, Culprit, Interval, Process, Sample,
     evidence::{ErrorMessage, Evidence},
@@ -89,12 +89,13 @@ pub(crate) struct Observation {
 impl Observation {
     pub(crate) fn new(rule: &'static Rule, subject: &str, summary: Text) -> Self {
         Self {
-            condition: build!(Condition {
+            condition: Condition {
                 rule: rule.name.to_owned(),
                 key: subject.to_owned(),
                 severity: rule.severity,
                 summary,
-            }),
+                ..Condition::default()
+            },
             rule,
             subject: subject.to_owned(),
             entity: None,

@@ -9,7 +9,7 @@ use std::{
 
 use qd_core::HumanDuration;
 use qd_diagnosis::{
-    Basis, Detail, Endpoint, Entity, EntityKind, Role, build, text,
+    Basis, Detail, Endpoint, Entity, EntityKind, Role, text,
     timing::{
         DelayKind, Exchange, LONG_POLL_TIME, LocalServer, MIN_SLOW_REQUESTS, Reply, SLOW_TIME, Side, Trace, Traffic,
     },
@@ -79,7 +79,10 @@ pub fn traffic<'a>(sample: &Sample, evidence: &'a Evidence, name_of: &dyn Fn(&st
                 .clone(),
         )
     };
-    let mut traffic = build!(Traffic<'a> { exchanges });
+    let mut traffic = Traffic {
+        exchanges,
+        ..Traffic::default()
+    };
     for (pid, parent) in BTreeMap::from_iter(exchanges.iter().map(|it| (it.pid, it.ppid))) {
         let service = entity(pid).or_else(|| entity(parent).filter(|_| parent != 1));
         traffic.services.extend(service.map(|it| (pid, it)));
@@ -101,10 +104,11 @@ pub fn traffic<'a>(sample: &Sample, evidence: &'a Evidence, name_of: &dyn Fn(&st
                     .is_some_and(|it| it.accepts(&local))
         };
         let listener = sample.sockets.iter().find(accepts);
-        let server = build!(LocalServer {
+        let server = LocalServer {
             service: listener.and_then(|it| entity(it.owner?.pid)),
             backlog: listener.filter(|_| !is_udp).map_or(0, |it| it.receive_queue),
-        });
+            ..LocalServer::default()
+        };
         traffic.servers.insert(endpoint, server);
     }
     traffic

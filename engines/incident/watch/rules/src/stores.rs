@@ -14,7 +14,6 @@ use qd_host_model::{
     Process, ProcessId, Sample, SocketState,
     evidence::ErrorClass,
     stores::{LoggedStoreFault, StoreFault},
-    with_fields,
 };
 
 use crate::{
@@ -343,10 +342,11 @@ fn observation(context: &Context<'_>, rule: &'static Rule, summary: Text, member
         .reason
         .as_ref()
         .map(|it| quote(it.split(". ").next().unwrap_or(it), LONG_QUOTE).into());
-    observation.condition.evidence.push(Detail::Quoted(with_fields!(Quote {
+    observation.condition.evidence.push(Detail::Quoted(Quote {
         place: logged.log.clone(),
         message: quote(&logged.line, LONG_QUOTE),
-    })));
+        ..Quote::default()
+    }));
     let name =
         |(_, it): &Member<'_>| client_address(context, it).map_or(label(it), |at| format!("{} at {at}", label(it)));
     let mut names = Vec::from_iter(members.iter().map(name));

@@ -8,7 +8,6 @@ use crate::outage::table as outage;
 
 /// A rule's name, thresholds and timing.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Rule {
     /// The stable name that findings carry.
     pub name: &'static str,

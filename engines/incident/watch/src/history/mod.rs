@@ -36,7 +36,6 @@ const MAX_SEGMENT_FRAMES: usize = 128;
 
 /// An error while encoding or decoding history.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HistoryError {
     /// The frame was written by a newer build.
     #[error("unsupported host history format {0}; this build reads format {known}", known = frame::FORMAT)]

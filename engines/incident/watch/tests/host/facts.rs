@@ -3,9 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::Mono;
-use qd_diagnosis::{
-    Call, CallFailure, Condition, Coverage, Detail, Entity, Fact, ProcessName, Verdict, Window, build, text,
-};
+use qd_diagnosis::{Call, CallFailure, Condition, Coverage, Detail, Entity, Fact, ProcessName, Verdict, Window, text};
 use qd_host_model::{
     Finding, HostState, Process, ProcessId, ProcessInfo, Sample,
     evidence::{ErrorClass, ErrorMessage, ErrorPattern, Evidence, Log, ProcessContext, Waits},
@@ -31,31 +29,33 @@ fn fact(detail: Detail) -> Arc<Fact> {
 fn outage(second: u32) -> (Sample, Evidence) {
     let process = |pid| Process {
         id: ProcessId { pid, start_ticks: 1 },
-        info: Arc::new(build!(ProcessInfo {
-            name: format!("client{pid}")
-        })),
+        info: Arc::new(ProcessInfo {
+            name: format!("client{pid}"),
+            ..ProcessInfo::default()
+        }),
         ..Process::default()
     };
-    let example = build!(ErrorMessage {
+    let example = ErrorMessage {
         text: "acme: connect to 127.0.0.1:5432: Connection refused".to_owned(),
         class: ErrorClass::Refused,
         address: "127.0.0.1:5432".parse().ok(),
-    });
-    let pattern = build!(ErrorPattern {
+        ..ErrorMessage::default()
+    };
+    let pattern = ErrorPattern {
         example,
         count: u64::from(second) * 10,
         seconds: 30,
         share: 1.0,
         since: time(10.0),
-        last: time(second.into())
-    });
-    let log = |pid| {
-        build!(Log {
-            label: format!("/var/log/{pid}.log"),
-            program: format!("client{pid}"),
-            pids: vec![pid],
-            patterns: vec![pattern.clone()]
-        })
+        last: time(second.into()),
+        ..ErrorPattern::default()
+    };
+    let log = |pid| Log {
+        label: format!("/var/log/{pid}.log"),
+        program: format!("client{pid}"),
+        pids: vec![pid],
+        patterns: vec![pattern.clone()],
+        ..Log::default()
     };
     let pids = 10..10 + CLIENTS;
     let sample = Sample {
@@ -72,11 +72,15 @@ fn outage(second: u32) -> (Sample, Evidence) {
         .collect();
     (
         sample,
-        build!(Evidence {
+        Evidence {
             logs,
-            waits: Arc::new(build!(Waits { processes })),
-            facts: vec![fact(Detail::Coverage(Coverage::complete("logs")))]
-        }),
+            waits: Arc::new(Waits {
+                processes,
+                ..Waits::default()
+            }),
+            facts: vec![fact(Detail::Coverage(Coverage::complete("logs")))],
+            ..Evidence::default()
+        },
     )
 }
 
@@ -140,16 +144,19 @@ fn diagnosing_stored_facts_gives_the_live_findings() {
 #[test]
 fn edges_keep_names_that_a_sentence_would_change() {
     let client = ProcessName::new("a \u{2192} b[1]", None);
-    let call = build!(Call {
+    let call = Call {
         client: client.clone(),
-        failure: Some(CallFailure::Refused)
-    });
-    let condition = build!(Condition {
-        evidence: vec![Detail::Calls(call)]
-    });
-    let facts = HostFacts::new(Arc::new(build!(Window {
-        facts: vec![fact(Detail::Condition(Arc::new(condition)))]
-    })));
+        failure: Some(CallFailure::Refused),
+        ..Call::default()
+    };
+    let condition = Condition {
+        evidence: vec![Detail::Calls(call)],
+        ..Condition::default()
+    };
+    let facts = HostFacts::new(Arc::new(Window {
+        facts: vec![fact(Detail::Condition(Arc::new(condition)))],
+        ..Window::default()
+    }));
     assert_eq!(facts.edges(&facts.to_state())[0].client, client.name);
 }
 
@@ -158,11 +165,12 @@ fn report_is_green_only_with_coverage() {
     let state = &series([sample(0)])[0];
     let page = |facts: &HostFacts| report_with_facts(state, facts, &[], &Redactor::default());
     assert!(page(&HostFacts::default()).contains("Cannot tell."));
-    let window = build!(Window {
+    let window = Window {
         start: time(0.0),
         end: time(4.0),
-        facts: vec![fact(Detail::Coverage(Coverage::complete("<b>")))]
-    });
+        facts: vec![fact(Detail::Coverage(Coverage::complete("<b>")))],
+        ..Window::default()
+    };
     let mut facts = HostFacts::new(Arc::new(window));
     assert!(page(&facts).contains("No problems found. Checked: `<b>`, from "));
     facts.add_gap(Coverage::hidden("logs", text!("Logs are denied")));

@@ -14,7 +14,6 @@ pub const SUBCOMMAND: &str = "why-cluster-worker";
 /// The user's choice of a cluster and a namespace. The default is the current context.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Selection {
     /// A kubeconfig file, or several separated by colons.
     pub kubeconfig: Option<PathBuf>,
@@ -37,7 +36,6 @@ impl Selection {
 /// The start of a path in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Subject {
     /// `KIND/NAME`, as the user typed it.
     Object(String),
@@ -54,7 +52,6 @@ pub enum Subject {
 
 /// The first message to the process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Request {
     /// The start of the path.
     pub subject: Subject,
@@ -88,7 +85,6 @@ impl Request {
 /// The result of the checks that this machine has run on an address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Measurement {
     /// The harm that was measured.
     pub symptom: Option<Symptom>,
@@ -103,7 +99,6 @@ pub struct Measurement {
 /// A message from the process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Event {
     /// A step has ruled a cause out.
     Passed(Text),
@@ -120,7 +115,6 @@ pub enum Event {
 /// The result of reading a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Reading {
     /// The subject was found.
     Path(ClusterPath),
@@ -133,7 +127,6 @@ pub enum Reading {
 /// The facts about a path in a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClusterPath {
     /// The hops, the symptom and the conditions.
     pub window: Window,

@@ -1,5 +1,4 @@
 use qd_core::TimeContext;
-use qd_diagnosis::build;
 use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 use super::*;
@@ -14,15 +13,15 @@ const STRANGER: &str = "203.0.113.9";
 
 /// Returns `count` requests, `interval` seconds apart, of which the last was `age` seconds ago.
 fn requests(client: &str, status: u16, count: u64, interval: u64, age: u64) -> Vec<LogEntry> {
-    let entry = |index: u64| {
-        build!(LogEntry {
-            time: Some(NOW.before(Duration::from_secs(age + index * interval))),
-            is_success: status < 400,
-            request: Some(build!(LoggedRequest {
-                status,
-                client: client.parse().ok()
-            })),
-        })
+    let entry = |index: u64| LogEntry {
+        time: Some(NOW.before(Duration::from_secs(age + index * interval))),
+        is_success: status < 400,
+        request: Some(LoggedRequest {
+            status,
+            client: client.parse().ok(),
+            ..LoggedRequest::default()
+        }),
+        ..LogEntry::default()
     };
     (0..count).map(entry).collect()
 }
@@ -110,9 +109,13 @@ fn only_a_standing_ban_or_a_real_command_is_on_record() {
 fn refusals_count_if_they_single_the_caller_out() {
     let entries = [requests(BALANCER, 200, 12, 1, 20), requests(BALANCER, 403, 6, 1, 1)].concat();
     let judged = |text: &str| {
-        let settings = build!(Settings {
-            files: vec![build!(ConfigFile { text: text.to_owned() })]
-        });
+        let settings = Settings {
+            files: vec![ConfigFile {
+                text: text.to_owned(),
+                ..ConfigFile::default()
+            }],
+            ..Settings::default()
+        };
         judge::refused(&shop(), &callers(&entries)[0], &settings, entries.iter(), NOW).map(|suspect| headline(&suspect))
     };
     assert_eq!(

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use qd_core::{Severity, TimeContext, Timestamp};
-use qd_diagnosis::{
-    Coverage, Detail, Diagnosis, Endpoint, Fact, Hop, Text, Usage, Visibility, Window, build, diagnose, text,
-};
+use qd_diagnosis::{Coverage, Detail, Diagnosis, Endpoint, Fact, Hop, Text, Usage, Visibility, Window, diagnose, text};
 use qd_redact::Redactor;
 use qd_why_cluster::{ClusterPath, Measurement, Subject};
 use url::{Position, Url};
@@ -149,7 +147,7 @@ impl Answer {
     pub fn measurement(&self) -> Measurement {
         let present = self.facts.first();
         let mut facts = present.into_iter().flat_map(|window| &window.facts);
-        build!(Measurement {
+        Measurement {
             symptom: facts.find_map(|fact| match &fact.detail {
                 Detail::Symptom(symptom) if !symptom.is_past => Some(symptom.clone()),
                 _ => None,
@@ -157,7 +155,8 @@ impl Answer {
             is_serving: present.and_then(entry_hop).is_some_and(|entry| entry.is_serving),
             address: self.dialed_address.map(|address| address.ip().to_canonical()),
             has_sent_request: self.sent.iter().any(|sent| sent.kind == SentKind::Request),
-        })
+            ..Measurement::default()
+        }
     }
 
     /// Adds a cluster's path behind that of this machine, if there is one, and diagnoses all facts together.

@@ -14,12 +14,20 @@ fn window(scope: &str, endpoint: Option<Endpoint>, cause: Option<&str>) -> Windo
     let time = now();
     let [entry, backend] = ["entry", "backend"].map(|name| Entity::new(EntityKind::Object, format!("{scope}/{name}")));
     let symptom = Symptom::new(Harm::Failure, text!("GET / fails"), Duration::ZERO, time..=time);
-    let second = build!(Hop {
+    let second = Hop {
         position: 1,
-        caller: Some(0)
-    });
+        caller: Some(0),
+        ..Hop::default()
+    };
     let mut facts = vec![
-        Fact::new(entry.clone(), time, Detail::Hop(build!(Hop { endpoint }))),
+        Fact::new(
+            entry.clone(),
+            time,
+            Detail::Hop(Hop {
+                endpoint,
+                ..Hop::default()
+            }),
+        ),
         Fact::new(backend.clone(), time, Detail::Hop(second)),
         Fact::new(entry, time, Detail::Symptom(symptom)),
     ];
@@ -30,17 +38,26 @@ fn window(scope: &str, endpoint: Option<Endpoint>, cause: Option<&str>) -> Windo
         suspect.condition.is_down = true;
         facts.push(suspect.into_fact(time));
     }
-    build!(Window {
+    Window {
         scope: scope.to_owned(),
         start: time,
         end: time,
         facts: facts.into_iter().map(Arc::new).collect(),
-    })
+        ..Window::default()
+    }
 }
 
 fn joined(local_cause: Option<&str>, sent: SentKind, cluster_cause: Option<&str>, has_proxy: bool) -> Answer {
     let window = window("cluster", None, cluster_cause);
-    joined_to(local_cause, sent, build!(ClusterPath { window, has_proxy }))
+    joined_to(
+        local_cause,
+        sent,
+        ClusterPath {
+            window,
+            has_proxy,
+            ..ClusterPath::default()
+        },
+    )
 }
 
 fn joined_to(local_cause: Option<&str>, sent: SentKind, path: ClusterPath) -> Answer {
@@ -50,7 +67,10 @@ fn joined_to(local_cause: Option<&str>, sent: SentKind, path: ClusterPath) -> An
         outcome: conclusion.outcome(),
         findings: conclusion.findings,
         gaps: Vec::from_iter(gap_sentence(&remote_gap(&address()), now())),
-        sent: vec![build!(Sent { kind: sent })],
+        sent: vec![Sent {
+            kind: sent,
+            ..Sent::default()
+        }],
         facts: vec![local],
         ..Answer::default()
     };
@@ -73,7 +93,14 @@ fn a_cause_in_the_cluster_explains_the_failure_and_closes_the_gap() {
 fn a_rule_that_rejects_a_service_is_an_effect_of_its_dead_pod() {
     let mut window = window("cluster", None, Some("crash"));
     window.facts.retain(|fact| !matches!(fact.detail, Detail::Symptom(_)));
-    let answer = joined_to(Some("reject"), SentKind::Connection, build!(ClusterPath { window }));
+    let answer = joined_to(
+        Some("reject"),
+        SentKind::Connection,
+        ClusterPath {
+            window,
+            ..ClusterPath::default()
+        },
+    );
     assert_eq!(rules(&answer), ["crash"]);
     assert_eq!(answer.findings[0].evidence, ["Related: reject."]);
 }
@@ -94,19 +121,21 @@ fn a_state_that_the_node_has_measured_explains_a_line_about_a_failed_call() {
     series.marks.extend([Mark::Error, Mark::PassedOn, Mark::AtOnset]);
     (line.claim.hop, line.claim.series) = (Some(1), Some(series));
     window.facts.push(Arc::new(line.into_fact(now())));
-    let path = build!(ClusterPath { window });
+    let path = ClusterPath {
+        window,
+        ..ClusterPath::default()
+    };
     assert_eq!(rules(&joined_to(None, SentKind::Request, path.clone())), ["line"]);
     assert_eq!(rules(&joined_to(Some("drop"), SentKind::Request, path)), ["drop"]);
 }
 
 #[test]
 fn a_cluster_at_another_address_gives_only_a_possible_cause() {
-    let path = |is_elsewhere| {
-        build!(ClusterPath {
-            window: window("cluster", None, Some("crash")),
-            doubt: Some(Box::new(text!("qd cannot confirm it"))),
-            is_elsewhere,
-        })
+    let path = |is_elsewhere| ClusterPath {
+        window: window("cluster", None, Some("crash")),
+        doubt: Some(Box::new(text!("qd cannot confirm it"))),
+        is_elsewhere,
+        ..ClusterPath::default()
     };
     let answer = joined_to(None, SentKind::Request, path(true));
     assert_eq!(
@@ -130,9 +159,10 @@ fn a_cluster_without_a_cause_leaves_the_verdict() {
 
 #[test]
 fn a_url_is_looked_up_without_its_credentials_and_never_passively() {
-    let mut question = build!(Question {
-        target: "https://user:secret@[::1]/cart?id=1#top".parse().ok()
-    });
+    let mut question = Question {
+        target: "https://user:secret@[::1]/cart?id=1#top".parse().ok(),
+        ..Question::default()
+    };
     let expected = Subject::Address {
         host: "::1".to_owned(),
         port: 443,

@@ -121,21 +121,23 @@ pub(super) fn examine(subject: Subject<'_>) -> Option<Suspect> {
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::{Lifecycle, RunState, build};
+    use qd_diagnosis::{Lifecycle, RunState};
 
     use super::*;
 
     fn container(name: &str, network: &str) -> Container {
-        build!(Container {
+        Container {
             id: name.to_owned(),
             name: name.to_owned(),
             project: name.split('-').next().map(str::to_owned),
             service: name.split('-').nth(1).map(str::to_owned),
             networks: vec![network.to_owned()],
-            lifecycle: build!(Lifecycle {
-                state: RunState::Running
-            }),
-        })
+            lifecycle: Lifecycle {
+                state: RunState::Running,
+                ..Lifecycle::default()
+            },
+            ..Container::default()
+        }
     }
 
     #[test]

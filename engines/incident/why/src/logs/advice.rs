@@ -260,7 +260,7 @@ impl<'a> Configured<'a> {
 mod tests {
     use qd_catalog::Catalog;
     use qd_core::{TimeContext, Timestamp};
-    use qd_diagnosis::{Entity, build};
+    use qd_diagnosis::Entity;
 
     use super::*;
     use crate::{
@@ -270,24 +270,25 @@ mod tests {
 
     /// Returns the advice for a line of a unit with these files.
     fn advice(unit: &str, files: &[(&str, &str)], line: &str) -> String {
-        let service = build!(Service {
-            entity: Entity::new(EntityKind::Unit, unit)
-        });
+        let service = Service {
+            entity: Entity::new(EntityKind::Unit, unit),
+            ..Service::default()
+        };
         let ending_in = |end: &str| {
             let paths = files.iter().map(|(path, _)| path.to_string());
             Vec::from_iter(paths.filter(|path| path.ends_with(end)))
         };
-        let file = |(path, text): &(&str, &str)| {
-            build!(ConfigFile {
-                path: path.to_string(),
-                text: text.to_string()
-            })
+        let file = |(path, text): &(&str, &str)| ConfigFile {
+            path: path.to_string(),
+            text: text.to_string(),
+            ..ConfigFile::default()
         };
-        let settings = build!(Settings {
+        let settings = Settings {
             files: files.iter().map(file).collect(),
             unit_files: ending_in(".service"),
             environment_files: ending_in(".env"),
-        });
+            ..Settings::default()
+        };
         let entry = Catalog::current().read_entry(service.program(), None, line);
         let suspect = Suspect::for_service("a", &service, Harm::Failure, Strength::Likely, text!("{subject}"));
         let writer = Configured {

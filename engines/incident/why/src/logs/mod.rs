@@ -14,7 +14,7 @@ mod tests;
 mod words;
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Basis, Detail, EntityKind, ErrorSource, Link, Mark, Quote, Step, Text, build, text};
+use qd_diagnosis::{Basis, Detail, EntityKind, ErrorSource, Link, Mark, Quote, Step, Text, text};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 use qd_os::text::shell_quote;
 use qd_watch_evidence::LogEntry;
@@ -261,11 +261,12 @@ fn to_suspect(service: &Service, message: &Message<'_>, traffic: &Traffic) -> Su
         condition.severity = Severity::Warn;
     }
     let quote = |entry: &LogEntry| {
-        Detail::Quoted(build!(Quote {
+        Detail::Quoted(Quote {
             source: message.log.source,
             place: message.log.label.clone(),
             message: quote_error(&entry.message),
-        }))
+            ..Quote::default()
+        })
     };
     condition.evidence.push(quote(message.entry));
     condition

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use qd_catalog::{Catalog, Program, Role};
 use qd_core::Timestamp;
-use qd_diagnosis::{Coverage, Endpoint, EntityKind, ErrorSource, build, text};
+use qd_diagnosis::{Coverage, Endpoint, EntityKind, ErrorSource, text};
 use qd_host_model::evidence::{ErrorClass, Log, LogOrigin};
 use qd_inspect::ProcessDir;
 use qd_logs_entry::ScannedEntry;
@@ -266,12 +266,13 @@ fn from_collector(log: &Log, hop: usize) -> ServiceLog {
         let named = message.host.clone().map(|(name, port)| Endpoint::Name(name, port));
         let peer = message.address.map(|it| Endpoint::Tcp(it, None)).or(named);
         let peer = peer.filter(|_| is_error && !message.is_client_fault && super::words::is_network(message.class));
-        build!(LogEntry {
+        LogEntry {
             time: Some(time),
             message: message.clone(),
             is_error,
-            peer
-        })
+            peer,
+            ..LogEntry::default()
+        }
     }));
     entries.sort_by_key(|it| it.time);
     let (label, source) = match log.origin {
@@ -314,7 +315,10 @@ mod tests {
     #[test]
     fn a_closed_log_belongs_only_to_a_program_that_has_one_for_each_client() {
         let is_own = |program: &str, path: &str| {
-            let file = build!(LogFile { label: path.to_owned() });
+            let file = LogFile {
+                label: path.to_owned(),
+                ..LogFile::default()
+            };
             is_client_log(&file, Catalog::current().by_name(program))
         };
         assert!(is_own("samba", "/var/log/samba/log.desk"));
@@ -336,13 +340,12 @@ mod tests {
             vec![Arc::new(process)]
         };
         let path = file.path().canonicalize().unwrap().display().to_string();
-        let log = |origin, writers| {
-            build!(LogFile {
-                path: path.clone(),
-                label: path.clone(),
-                origin,
-                writers
-            })
+        let log = |origin, writers| LogFile {
+            path: path.clone(),
+            label: path.clone(),
+            origin,
+            writers,
+            ..LogFile::default()
         };
         let open = [log(LogOrigin::Attached, process(writer.id(), 1))];
         for (origin, parent, expected) in [
@@ -350,9 +353,10 @@ mod tests {
             (LogOrigin::Nearby, writer.id(), false),
             (LogOrigin::Attached, 1, false),
         ] {
-            let service = build!(Service {
-                processes: process(u32::MAX, parent)
-            });
+            let service = Service {
+                processes: process(u32::MAX, parent),
+                ..Service::default()
+            };
             assert_eq!(
                 is_neighbours_log(&Scene::default(), &service, &log(origin, Vec::new()), &open),
                 expected

@@ -8,7 +8,7 @@ use std::{
 
 use qd_catalog::Tag;
 use qd_core::Timestamp;
-use qd_diagnosis::{ErrorSource, LineRate, Mark, Series, build};
+use qd_diagnosis::{ErrorSource, LineRate, Mark, Series};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 use qd_watch_evidence::LogEntry;
 
@@ -205,7 +205,7 @@ impl<'a> Context<'a, '_> {
             (Mark::Unowned, self.log.is_unowned),
         ];
         let marks = circumstances.into_iter().chain(wording_marks(entry, group.wording));
-        build!(Series {
+        Series {
             level: entry.level,
             status: entry.request.as_ref().map(|request| request.status),
             marks: marks.filter_map(|(mark, holds)| holds.then_some(mark)).collect(),
@@ -216,7 +216,8 @@ impl<'a> Context<'a, '_> {
             compared_requests: requests.len() as u64,
             matched_requests: requests.iter().filter(|request| group.accompanies(request)).count() as u64,
             position: group.positions[0],
-        })
+            ..Series::default()
+        }
     }
 
     /// Returns whether a message's latest entry was logged during an outage that is over.

@@ -71,9 +71,10 @@ fn symptom(responses: &[Response], log: ServiceLog) -> String {
 fn choose(traffic: &Traffic, log: &ServiceLog, started: Timestamp) -> Option<(String, Strength)> {
     let mut messages = series::measure(log, traffic, started, NOW);
     lasting::mark(&mut messages, &[log], traffic.path.as_deref());
-    let entry = build!(qd_diagnosis::Hop {
-        is_serving: traffic.is_serving
-    });
+    let entry = qd_diagnosis::Hop {
+        is_serving: traffic.is_serving,
+        ..qd_diagnosis::Hop::default()
+    };
     let details = traffic.symptom.clone().map(Detail::Symptom).into_iter();
     let details = details.chain([Detail::Hop(entry)]);
     let mut facts = Vec::from_iter(details.map(|detail| Fact::new(Entity::default(), NOW, detail)));
@@ -83,9 +84,10 @@ fn choose(traffic: &Traffic, log: &ServiceLog, started: Timestamp) -> Option<(St
         suspect.condition.key = message.entry.message.text.clone();
         facts.push(suspect.into_fact(NOW));
     }
-    let window = build!(Window {
-        facts: facts.into_iter().map(Arc::new).collect()
-    });
+    let window = Window {
+        facts: facts.into_iter().map(Arc::new).collect(),
+        ..Window::default()
+    };
     let line = diagnose(&[window]).lines.pop()?;
     Some((line.condition.key.clone(), line.strength?))
 }
@@ -195,9 +197,10 @@ fn responses_are_judged_by_status_time_and_redirect() {
 fn an_address_that_only_a_log_names_is_not_trusted() {
     let mut scene = Scene::default();
     Arc::make_mut(&mut scene.sample).time = NOW;
-    let service = qd_diagnosis::build!(Service {
-        entity: Entity::new(EntityKind::Program, "app")
-    });
+    let service = Service {
+        entity: Entity::new(EntityKind::Program, "app"),
+        ..Service::default()
+    };
     let mut path = Path::default();
     path.hops.push(Hop {
         service: Some(service),
@@ -227,9 +230,10 @@ fn a_proxy_drops_an_upstream_only_once_it_is_unconfigured_and_reloaded() {
         sample.time = NOW;
         Arc::make_mut(&mut sample.machine).boot_time = NOW.before(reloaded);
         scene.first = Arc::clone(&scene.sample);
-        let proxy = build!(Service {
-            processes: vec![Arc::default()]
-        });
+        let proxy = Service {
+            processes: vec![Arc::default()],
+            ..Service::default()
+        };
         let address = |port: u16| Endpoint::Tcp(([127, 0, 0, 1], port).into(), None);
         let mut settings = Settings::default();
         settings.upstreams.push(address(configured_port));
@@ -324,9 +328,13 @@ fn only_the_servers_own_words_in_an_access_line_explain_a_refusal() {
 #[test]
 fn another_sites_failures_are_no_symptom() {
     let text = "server { server_name a.test; } server { server_name b.test; }".to_owned();
-    let settings = build!(Settings {
-        files: vec![build!(ConfigFile { text })]
-    });
+    let settings = Settings {
+        files: vec![ConfigFile {
+            text,
+            ..ConfigFile::default()
+        }],
+        ..Settings::default()
+    };
     for (host, is_failing) in [("a.test", true), ("b.test", false)] {
         let line =
             format!("11:59:54 ERROR failed, client: 192.0.2.1, request: \"GET /cart HTTP/1.1\", host: \"{host}\"");

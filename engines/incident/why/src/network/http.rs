@@ -27,7 +27,7 @@ use crate::{
     suspect::Strength,
 };
 
-const USER_AGENT: &str = concat!("qd-why/", qd_version::version!());
+const USER_AGENT: &str = concat!("qd-why/", env!("CARGO_PKG_VERSION"));
 const MAX_STORED_BYTES: usize = 16 << 10;
 /// A longer body is a download. This exceeds proxies' buffers, at whose size responses are often cut off.
 const MAX_READ_BYTES: usize = 8 << 20;

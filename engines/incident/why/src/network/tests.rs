@@ -6,7 +6,6 @@ use std::{
     sync::Arc,
 };
 
-use qd_diagnosis::build;
 use qd_host_model::{Sample, Socket, SocketState};
 use qd_inspect::{
     access::{Access, Credentials},
@@ -132,12 +131,16 @@ fn routes_are_judged_by_error_link_and_neighbour() {
         state.judge(([192, 0, 2, 20], 80).into(), false).map(|it| it.summary)
     };
     let via = |is_running, is_bridge| {
-        let link = build!(Link {
+        let link = Link {
             index: 2,
             is_running,
-            is_bridge
-        });
-        Ok(build!(Route { link }))
+            is_bridge,
+            ..Link::default()
+        };
+        Ok(Route {
+            link,
+            ..Route::default()
+        })
     };
     assert_has(judge(Err(Errno::INVAL), 0), "blackhole");
     assert_has(judge(via(false, false), 0), "is down");
@@ -157,11 +160,12 @@ fn routes_are_judged_by_error_link_and_neighbour() {
 fn a_bandwidth_limit_is_harmful_only_with_a_queue() {
     let judge = |overlimits, backlog| {
         route::judge_qdisc(
-            &build!(Qdisc {
+            &Qdisc {
                 rate: 10_000,
                 overlimits,
-                backlog
-            }),
+                backlog,
+                ..Qdisc::default()
+            },
             "eth0",
         )
         .map(|it| it.strength)
@@ -188,14 +192,16 @@ fn a_refusal_is_quoted_and_a_banner_is_not() {
 
 #[test]
 fn a_passive_check_finds_a_wrong_bind_address_and_sends_nothing() {
-    let socket = build!(Socket {
+    let socket = Socket {
         state: SocketState::Listen,
-        local: "127.0.0.1:9".parse().ok()
-    });
+        local: "127.0.0.1:9".parse().ok(),
+        ..Socket::default()
+    };
     let scene = Scene {
-        sample: Arc::new(build!(Sample {
-            sockets: Arc::new(vec![socket])
-        })),
+        sample: Arc::new(Sample {
+            sockets: Arc::new(vec![socket]),
+            ..Sample::default()
+        }),
         ..Scene::default()
     };
     let investigation = Investigation::new(true, None);
@@ -230,18 +236,18 @@ fn a_passive_check_finds_a_wrong_bind_address_and_sends_nothing() {
 fn parallel_uploads_to_one_peer_count_as_one_sender() {
     let process = Arc::new(qd_host_model::Process::default());
     let main_port = |ports: [u16; 3]| {
-        let sockets = ports.map(|port| {
-            build!(Socket {
-                peer: Some(([192, 0, 2, 20], port).into()),
-                send_queue: 50_000,
-                owner: Some(process.id)
-            })
+        let sockets = ports.map(|port| Socket {
+            peer: Some(([192, 0, 2, 20], port).into()),
+            send_queue: 50_000,
+            owner: Some(process.id),
+            ..Socket::default()
         });
         let scene = Scene {
-            sample: Arc::new(build!(Sample {
+            sample: Arc::new(Sample {
                 processes: vec![Arc::clone(&process)],
-                sockets: Arc::new(sockets.into())
-            })),
+                sockets: Arc::new(sockets.into()),
+                ..Sample::default()
+            }),
             ..Scene::default()
         };
         route::main_sender(&scene).map(|(_, peer)| peer.port())
@@ -257,15 +263,17 @@ fn a_socket_that_lost_its_temporary_suffix_is_not_called_deleted() {
         let bound = directory.path().join(name).to_str().unwrap().to_owned();
         let _listener = std::os::unix::net::UnixListener::bind(&bound).unwrap();
         fs::rename(&bound, directory.path().join("a")).unwrap();
-        let socket = build!(Socket {
+        let socket = Socket {
             protocol: qd_host_model::Protocol::Unix,
             state: SocketState::Listen,
-            path: Some(bound.clone())
-        });
+            path: Some(bound.clone()),
+            ..Socket::default()
+        };
         let scene = Scene {
-            sample: Arc::new(build!(Sample {
-                sockets: Arc::new(vec![socket])
-            })),
+            sample: Arc::new(Sample {
+                sockets: Arc::new(vec![socket]),
+                ..Sample::default()
+            }),
             ..Scene::default()
         };
         let investigation = Investigation::default();
@@ -278,27 +286,31 @@ fn a_socket_that_lost_its_temporary_suffix_is_not_called_deleted() {
 fn a_missing_socket_file_is_only_a_possible_cause_until_calls_fail() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.sock").to_str().unwrap().to_owned();
-    let process = Arc::new(build!(qd_host_model::Process {
+    let process = Arc::new(qd_host_model::Process {
         id: qd_host_model::ProcessId {
             pid: std::process::id(),
-            start_ticks: 0
-        }
-    }));
-    let socket = build!(Socket {
+            start_ticks: 0,
+        },
+        ..qd_host_model::Process::default()
+    });
+    let socket = Socket {
         protocol: qd_host_model::Protocol::Unix,
         state: SocketState::Listen,
         path: Some(path.clone()),
-        owner: Some(process.id)
-    });
+        owner: Some(process.id),
+        ..Socket::default()
+    };
     let scene = Scene {
-        sample: Arc::new(build!(Sample {
-            sockets: Arc::new(vec![socket])
-        })),
+        sample: Arc::new(Sample {
+            sockets: Arc::new(vec![socket]),
+            ..Sample::default()
+        }),
         ..Scene::default()
     };
-    let caller = build!(Service {
-        processes: vec![process]
-    });
+    let caller = Service {
+        processes: vec![process],
+        ..Service::default()
+    };
     for (is_failing, expected) in [(false, Strength::Possible), (true, Strength::Confirmed)] {
         let investigation = Investigation::default();
         reach_upstream(
@@ -321,18 +333,21 @@ fn a_socket_outside_a_workers_chroot_is_no_problem_until_calls_fail() {
     let (jail, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let path = directory.path().join("a.sock").to_str().unwrap().to_owned();
     let _listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
-    let socket = build!(Socket {
+    let socket = Socket {
         protocol: qd_host_model::Protocol::Unix,
         state: SocketState::Listen,
         path: Some(path.clone()),
-        owner: Some(build!(qd_host_model::ProcessId {
-            pid: std::process::id()
-        }))
-    });
+        owner: Some(qd_host_model::ProcessId {
+            pid: std::process::id(),
+            ..qd_host_model::ProcessId::default()
+        }),
+        ..Socket::default()
+    };
     let scene = Scene {
-        sample: Arc::new(build!(Sample {
-            sockets: Arc::new(vec![socket])
-        })),
+        sample: Arc::new(Sample {
+            sockets: Arc::new(vec![socket]),
+            ..Sample::default()
+        }),
         ..Scene::default()
     };
     let caller = Service::default();

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_diagnosis::{Coverage, Endpoint, RunResult, RunState, Visibility, build, list, text};
+use qd_diagnosis::{Coverage, Endpoint, RunResult, RunState, Visibility, list, text};
 use qd_host_discovery::{ChangeCollector, ChangeConfig};
 use qd_host_model::{
     Container, container_id,
@@ -128,7 +128,10 @@ fn last_exit(container: &Container, subject: usize, period: Period) -> Option<Lo
         .map(|it| (it, (EventKind::Start, "the container started".to_owned())));
     let patterns = [(end, exit)].into_iter().chain(start).map(|(time, (kind, text))| {
         let line = Rc::new(Line {
-            message: build!(ErrorMessage { text }),
+            message: ErrorMessage {
+                text,
+                ..ErrorMessage::default()
+            },
             kind,
             subject,
             duration: None,
@@ -143,9 +146,10 @@ fn last_exit(container: &Container, subject: usize, period: Period) -> Option<Lo
         label: format!("the records of {}", container.client),
         // It does not stand in for the container's own log.
         owner: MACHINE,
-        extent: build!(Extent {
-            start: Some(seconds(end))
-        }),
+        extent: Extent {
+            start: Some(seconds(end)),
+            ..Extent::default()
+        },
         traffic: Vec::new(),
         patterns: patterns.collect(),
     })

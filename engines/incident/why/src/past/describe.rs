@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::{HumanDuration, Severity, TimeContext};
-use qd_diagnosis::{Condition, Detail, ProcessName, Text, build, text};
+use qd_diagnosis::{Condition, Detail, ProcessName, Text, text};
 use qd_host_model::{Change, ChangeKind, evidence::ErrorClass};
 use qd_os::text::shell_quote;
 use qd_watch_rules::{gist, quote, quote_error};
@@ -166,11 +166,12 @@ impl Headline {
     fn new(rule: &str, party: usize, summary: Text) -> Self {
         Self {
             party,
-            condition: build!(Condition {
+            condition: Condition {
                 rule: rule.to_owned(),
                 severity: Severity::Warn,
-                summary
-            }),
+                summary,
+                ..Condition::default()
+            },
             is_symptom_stated: false,
         }
     }

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_diagnosis::{
-    Basis, Claim, Detail, Fact, Harm, Hop, Link, Step, Strength, Symptom, Usage, Window, build, diagnose,
-};
+use qd_diagnosis::{Basis, Claim, Detail, Fact, Harm, Hop, Link, Step, Strength, Symptom, Usage, Window, diagnose};
 
 use super::{
     describe::{self, Explanation, Headline},
@@ -79,10 +77,11 @@ impl<'a> Builder<'a> {
         hops.sort_by_key(|party| (incident.depths[party], *party != incident.harm.victim));
         Self {
             incident,
-            window: build!(Window {
+            window: Window {
                 start: timestamp(incident.harm.period.start),
                 end: timestamp(incident.history.period.end),
-            }),
+                ..Window::default()
+            },
             hops,
             conditions: Vec::new(),
         }
@@ -103,12 +102,13 @@ impl<'a> Builder<'a> {
             // The logs give only a party's distance from the entry, so any service that is nearer stands for its caller.
             let is_nearer = |other: &usize| *other != MACHINE && incident.depths[other] < incident.depths[&party];
             let is_known = position == 0 || incident.history.parties[party].depth.is_some();
-            let hop = build!(Hop {
+            let hop = Hop {
                 position,
                 caller: self.hops[..position].iter().rposition(is_nearer),
                 usage: if is_known { Usage::Named } else { Usage::Logged },
                 is_local: true,
-            });
+                ..Hop::default()
+            };
             self.add(party, incident.harm.period.start, Detail::Hop(hop));
         }
     }
@@ -117,18 +117,20 @@ impl<'a> Builder<'a> {
         let incident = self.incident;
         let harm = &incident.harm;
         let is_slow = harm.kind == HarmKind::Requests(Fault::Slow);
-        let symptom = build!(Symptom {
+        let symptom = Symptom {
             harm: if is_slow { Harm::Delay } else { Harm::Failure },
             text: describe::dated_harm(incident),
             status: harm.status().and_then(|status| status.parse().ok()),
             since: Some(timestamp(harm.period.start)),
             is_past: true,
-        });
-        let claim = build!(Claim {
+            ..Symptom::default()
+        };
+        let claim = Claim {
             harm: symptom.harm,
             strength: Strength::Symptom,
             hop: Some(0),
-        });
+            ..Claim::default()
+        };
         self.add(harm.victim, harm.period.start, Detail::Symptom(symptom));
         let headline = describe::headline(incident, Origin::Unknown, None);
         self.add_condition(Source::Harm, harm.period.start, headline, claim);
@@ -144,7 +146,7 @@ impl<'a> Builder<'a> {
                 kind.is_exit() || matches!(kind, EventKind::Error | EventKind::Warning | EventKind::Delay);
             let is_server = !incident.history.parties[clue.line.subject].endpoints.is_empty();
             if is_abnormal && (hop.is_some() || is_server) {
-                let claim = build!(Claim {
+                let claim = Claim {
                     harm: if kind == EventKind::Delay {
                         Harm::Delay
                     } else {
@@ -152,7 +154,8 @@ impl<'a> Builder<'a> {
                     },
                     hop,
                     series: Some(incident.series(index)),
-                });
+                    ..Claim::default()
+                };
                 let headline = describe::headline(incident, Origin::from_clue(clue), None);
                 self.add_condition(Source::Clue(index), clue.period.start, headline, claim);
             }
@@ -165,16 +168,18 @@ impl<'a> Builder<'a> {
             Trigger::Surge(surge) => (100.0 * surge.factor) as u64,
             _ => 0,
         };
-        let trigger = build!(qd_diagnosis::Trigger {
+        let trigger = qd_diagnosis::Trigger {
             kind: found.trigger.kind(),
             effect,
             ties: found.ties.clone(),
             load_percent,
-        });
-        let claim = build!(Claim {
+            ..qd_diagnosis::Trigger::default()
+        };
+        let claim = Claim {
             hop: self.hop(origin.party(incident)),
             trigger: Some(trigger),
-        });
+            ..Claim::default()
+        };
         let headline = describe::headline(incident, origin, Some(&found.trigger));
         self.add_condition(Source::Trigger(index), incident.harm.period.start, headline, claim);
     }

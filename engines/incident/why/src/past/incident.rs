@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use qd_core::Severity;
-use qd_diagnosis::{LineRate, Mark, Series, build};
+use qd_diagnosis::{LineRate, Mark, Series};
 use qd_host_model::evidence::ErrorClass;
 
 use super::{
@@ -177,11 +177,12 @@ impl<'a> Incident<'a> {
         } else {
             (last.period.end - first.period.start).max(3 * EDGE_TIME)
         };
-        let mut rates = build!(Series {
+        let mut rates = Series {
             count: count.into(),
             recent: LineRate::new(count.into(), length.unsigned_abs()),
             usual: LineRate::new(usual, calm_time.max(1).unsigned_abs()),
-        });
+            ..Series::default()
+        };
         let later = within(Period::new(wide.end + 1, read.end)).filter(is_calm);
         let later: u32 = later.map(|occurrence| occurrence.count).fold(0, u32::saturating_add);
         // A few stragglers may be requests that began during the harm.

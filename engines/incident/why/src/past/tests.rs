@@ -376,9 +376,10 @@ fn a_service_without_requests_is_judged_by_its_errors_and_its_journal() {
             },
         );
         let start = Some(EPOCH + 3000);
-        server
-            .0
-            .finish_source(qd_diagnosis::build!(qd_service_logs::Extent { start }));
+        server.0.finish_source(qd_service_logs::Extent {
+            start,
+            ..qd_service_logs::Extent::default()
+        });
         assert_eq!(server.headlines(), expected);
     }
 }

@@ -116,12 +116,12 @@ impl<'a> ContainerPeers<'a> {
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::{Lifecycle, RunState, build};
+    use qd_diagnosis::{Lifecycle, RunState};
 
     use super::*;
 
     fn container(name: &str, network: &str, host: Option<u8>, port: u16) -> Container {
-        build!(Container {
+        Container {
             id: name.to_owned(),
             name: name.to_owned(),
             service: name.split('-').next().map(str::to_owned),
@@ -130,10 +130,12 @@ mod tests {
             pid: host.map(u32::from),
             addresses: Vec::from_iter(host.map(|it| ([172, 18, 0, it].into(), 16))),
             exposed_ports: vec![port],
-            lifecycle: build!(Lifecycle {
-                state: host.map_or(RunState::Stopped, |_| RunState::Running)
-            }),
-        })
+            lifecycle: Lifecycle {
+                state: host.map_or(RunState::Stopped, |_| RunState::Running),
+                ..Lifecycle::default()
+            },
+            ..Container::default()
+        }
     }
 
     #[test]

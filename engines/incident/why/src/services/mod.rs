@@ -6,7 +6,7 @@ mod state;
 mod supervised;
 mod upstreams;
 
-use qd_diagnosis::{Endpoint, Entity, build};
+use qd_diagnosis::{Endpoint, Entity};
 use qd_host_model::Socket;
 use qd_service_logs::{LogFile, configured_logs};
 pub(crate) use qd_services::settings::ConfigFile;
@@ -72,13 +72,12 @@ pub(crate) fn presumed_at(scene: &Scene, endpoint: &Endpoint) -> Option<(Entity,
 pub(crate) fn settings(scene: &Scene, service: &Service) -> Settings {
     let found = service.read_settings(&scene.sample);
     let logs = configured_logs(&service.entity, &found.launches, &scene.sample);
-    let logs = logs.into_iter().map(|log| {
-        build!(LogFile {
-            path: format!("{}{}", log.root, log.path),
-            label: log.path,
-            origin: log.origin,
-            writers: Vec::from_iter(service.main().cloned()),
-        })
+    let logs = logs.into_iter().map(|log| LogFile {
+        path: format!("{}{}", log.root, log.path),
+        label: log.path,
+        origin: log.origin,
+        writers: Vec::from_iter(service.main().cloned()),
+        ..LogFile::default()
     });
     let launches = found.launches.iter();
     Settings {

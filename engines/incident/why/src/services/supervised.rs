@@ -31,7 +31,6 @@ pub(crate) fn supervised_by(scene: &Scene, service: &Service) -> Vec<Entity> {
 mod tests {
     use std::sync::Arc;
 
-    use qd_diagnosis::build;
     use qd_host_model::{Process, ProcessInfo};
 
     use super::*;
@@ -44,8 +43,14 @@ mod tests {
             (EntityKind::Container, "supervisord", None),
         ] {
             let mut service = Service::new(Entity::new(kind, "jobs"));
-            let info = Arc::new(build!(ProcessInfo { name: name.to_owned() }));
-            service.processes.push(Arc::new(build!(Process { info })));
+            let info = Arc::new(ProcessInfo {
+                name: name.to_owned(),
+                ..ProcessInfo::default()
+            });
+            service.processes.push(Arc::new(Process {
+                info,
+                ..Process::default()
+            }));
             assert_eq!(supervisor(&service), expected, "{name}");
         }
     }

@@ -1,5 +1,4 @@
 use qd_core::Timestamp;
-use qd_diagnosis::build;
 use qd_logs_entry::Scanner;
 use qd_watch_evidence::LogEntry;
 
@@ -9,11 +8,15 @@ use super::{
 };
 
 fn separate(url: &str, path: &str, config: &str, logs: &mut [ServiceLog]) -> Site {
-    let file = build!(ConfigFile {
+    let file = ConfigFile {
         path: path.to_owned(),
-        text: config.to_owned()
-    });
-    let settings = build!(Settings { files: vec![file] });
+        text: config.to_owned(),
+        ..ConfigFile::default()
+    };
+    let settings = Settings {
+        files: vec![file],
+        ..Settings::default()
+    };
     Site::separate(&Url::parse(url).unwrap(), None, &settings, logs)
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use qd_diagnosis::{
-    Endpoint, Entity, build,
+    Endpoint, Entity,
     timing::{DelayKind, Exchange, LONG_POLL_TIME, LoggedLatency, Reply, SLOW_TIME, Side, Timings, Trace},
 };
 use qd_host_model::{Protocol, Socket, SocketState};
@@ -123,13 +123,14 @@ fn as_served(timings: &Timings, served: &[&Exchange], entry: &Service, response:
         .filter(is_ours)
         .min_by_key(|it| (it.thread == 0, skew(it)));
     seen.map(|it| (*it).clone()).unwrap_or_else(|| {
-        let mut request = build!(Exchange {
+        let mut request = Exchange {
             pid: entry.main().map_or(0, |it| it.id.pid),
             start,
             end,
             count: 1,
-            busy: response.time
-        });
+            busy: response.time,
+            ..Exchange::default()
+        };
         if response.is_timed_out
             && let Some(other) = served.first()
             && entry.listeners.iter().any(|it| it.receive_queue > 0)
@@ -295,25 +296,28 @@ mod tests {
 
     fn request(start: u64, end: u64, count: u32) -> Exchange {
         let [start, end] = [start, end].map(Duration::from_millis);
-        build!(Exchange {
+        Exchange {
             thread: 1,
             start,
             end,
             count,
-            busy: end - start
-        })
+            busy: end - start,
+            ..Exchange::default()
+        }
     }
 
     #[test]
     fn our_request_is_told_from_concurrent_ones() {
-        let timings = build!(Timings {
+        let timings = Timings {
             now: Duration::from_secs(20),
-            time: Timestamp(120_000_000_000)
-        });
-        let response = build!(Response {
+            time: Timestamp(120_000_000_000),
+            ..Timings::default()
+        };
+        let response = Response {
             started: Timestamp(105_000_000_000),
-            time: Duration::from_secs(3)
-        });
+            time: Duration::from_secs(3),
+            ..Response::default()
+        };
         let all = [
             request(5000, 15_000, 1),
             request(5001, 5002, 1),

@@ -4,8 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{HumanDuration, Timestamp};
 use qd_diagnosis::{
-    Affected, Change, Coverage, Detail, Endpoint, EntityKind, ErrorSource, Fact, Role, Step, Visibility, Window, build,
-    text,
+    Affected, Change, Coverage, Detail, Endpoint, EntityKind, ErrorSource, Fact, Role, Step, Visibility, Window, text,
 };
 use qd_host_model::related_changes;
 
@@ -445,10 +444,11 @@ fn add_changes(scene: &Scene, suspect: &mut Suspect, now: Timestamp) {
         suspect.since.unwrap_or(now),
     );
     condition.evidence.extend(changes.into_iter().map(|it| {
-        Detail::Changed(build!(Change {
+        Detail::Changed(Change {
             time: it.time,
             subject: it.subject.clone(),
-            summary: it.summary.clone()
-        }))
+            summary: it.summary.clone(),
+            ..Change::default()
+        })
     }));
 }

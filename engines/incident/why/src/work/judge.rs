@@ -8,7 +8,7 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_diagnosis::{
-    Text, build, text,
+    Text, text,
     work::{Episode, MIN_FAILURES, SURGE_FACTOR, WorkKind},
 };
 use qd_host_model::evidence::ErrorClass;
@@ -149,14 +149,15 @@ impl Failures<'_> {
         }
         let commonest = by_class.into_values().max_by_key(Vec::len).unwrap_or_default();
         let latest = &commonest[commonest.len().saturating_sub(MAX_COMPARED)..];
-        let symptom = build!(Symptom {
+        let symptom = Symptom {
             harm: Harm::Failure,
             text: self.text,
             requests: latest.iter().map(|attempt| attempt.time..=attempt.time).collect(),
             new_failures: commonest.iter().filter(|attempt| attempt.time >= now).count() as u64,
             since: (self.attempts.first().filter(|_| self.follows_success)).map(|attempt| attempt.time),
             is_counted: true,
-        });
+            ..Symptom::default()
+        };
         let lines = commonest.iter().map(|attempt| attempt.entry.message.text.clone());
         (symptom, FailedWork(lines.collect()))
     }

@@ -15,7 +15,6 @@ use crate::Envelope;
 
 /// The stage of a store's admission. Only an active store sends and receives Raft messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StorePhase {
     /// An empty store that waits for its ID.
     New,
@@ -78,7 +77,6 @@ impl AdmissionRequest {
 
 /// The response to an [`AdmissionRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// The store has all that the responding node has seen of it.
     Accepted,

@@ -22,7 +22,6 @@ const DISCONNECTIONS: [(&str, &str); 3] = [
 
 /// The connections that a server closed at one limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Disconnections {
     /// The limit's setting.
     pub setting: &'static str,

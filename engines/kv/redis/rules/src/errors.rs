@@ -48,7 +48,6 @@ const REJECTED_OR_FAILED: &[&str] = &["rejected_calls", "failed_calls"];
 
 /// An error reply that a healthy client does not cause.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErrorKind {
     /// The reply's first word.
     pub code: &'static str,
@@ -217,7 +216,6 @@ static UNKNOWN_COMMAND: ErrorKind = failure(
 
 /// The replies of one kind in a period.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErrorCount<'a> {
     /// The kind.
     pub kind: &'static ErrorKind,

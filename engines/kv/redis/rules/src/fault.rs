@@ -6,7 +6,6 @@ use crate::{CommandCost, ErrorCount, Fields, SlowEntry};
 
 /// A state of one server that harms its clients, or can.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Fault<'a> {
     /// It loads its data, and refuses commands.
     Loading,
@@ -150,7 +149,6 @@ pub enum Fault<'a> {
 
 /// The size of an output buffer at which the server closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BufferLimit {
     /// The class of clients in `client-output-buffer-limit`.
     pub class: &'static str,
@@ -160,7 +158,6 @@ pub struct BufferLimit {
 
 /// The reason why full syncs repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SyncObstacle {
     /// A replica's output buffer reaches its limit.
     OutputBuffer {
@@ -182,7 +179,6 @@ pub enum SyncObstacle {
 
 /// The part of persistence that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SaveStep {
     /// Appending to the append-only file. The server refuses writes until that works again.
     AofWrite,
@@ -205,7 +201,6 @@ impl SaveStep {
 
 /// The consequence of a server's use of `maxmemory`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemoryState {
     /// It refuses writes.
     Full,
@@ -234,7 +229,6 @@ pub enum MemoryState {
 
 /// A server's use of `maxmemory`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryUsage {
     /// The bytes that count towards the limit.
     pub used: u64,
@@ -252,7 +246,6 @@ pub struct MemoryUsage {
 
 /// The sign that a server has paused writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PauseEvidence<'a> {
     /// `INFO` shows that `FAILOVER` waits for a replica.
     Failover,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 /// Named values, such as those of `INFO` or of one line of `CLIENT LIST`. Names are case-sensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fields(pub BTreeMap<String, String>);
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Fields {

@@ -15,7 +15,6 @@ const LRU_CLOCK_PERIOD: u64 = 1 << 24;
 
 /// An entry of `SLOWLOG GET`, without the command's arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SlowEntry {
     /// Seconds since the Unix epoch, by the server's clock.
     pub time: u64,
@@ -31,7 +30,6 @@ pub struct SlowEntry {
 
 /// The calls of one command between two samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CommandCost<'a> {
     /// The name in `INFO commandstats`, such as `get` or `config|get`.
     pub name: &'a str,
@@ -50,7 +48,6 @@ impl CommandCost<'_> {
 
 /// The replies of one server. A rule whose reply is missing finds nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Observation {
     /// The latest `INFO`, and any of the settings in [`Self::relevant_settings`].
     pub info: Fields,

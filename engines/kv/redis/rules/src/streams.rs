@@ -15,7 +15,6 @@ const MAX_PENDING_PER_CONSUMER: u64 = 500;
 
 /// Two samples of a consumer group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamGroup {
     /// The stream's key.
     pub stream: String,
@@ -29,7 +28,6 @@ pub struct StreamGroup {
 
 /// The way in which a group has stopped working.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stall {
     /// No consumer reads.
     Unread {

@@ -258,7 +258,7 @@ impl StatusCollector {
                 MemberState::Down => NodeState::Stopped,
                 MemberState::Failed(why) => NodeState::Failed(why),
             },
-            version: qd_version::version!().to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             size: self.sizes.get(&id).copied(),
             // Round up to whole milliseconds, or every poll would produce a different status.
             round_trip: views

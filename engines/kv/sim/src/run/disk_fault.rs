@@ -8,7 +8,6 @@ use crate::disk::Disk;
 
 /// A fault that happens to one node's disk, once in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiskFault {
     /// The node restarts with an empty disk.
     Emptied,
@@ -20,7 +19,6 @@ pub enum DiskFault {
 
 /// Whether the nodes check store identities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum IdentityChecks {
     /// They do.
     On,

@@ -5,7 +5,6 @@
 
 /// A kind of failed or late request, and the series that count it.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErrorKind {
     /// A short name, such as `unavailable`.
     pub name: &'static str,

@@ -21,7 +21,6 @@ pub struct ClientErrors {
 
 /// The errors of one kind on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErrorCount {
     /// The kind.
     pub kind: &'static ErrorKind,

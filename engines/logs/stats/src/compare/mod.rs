@@ -27,7 +27,6 @@ const MIN_ENTRIES: u64 = 5;
 
 /// The overall result of a [`Comparison`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// Something other than a symptom distinguishes the selected entries.
     Different,
@@ -56,7 +55,6 @@ impl Verdict {
 
 /// A condition that the selected entries meet more often than the others.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Finding {
     /// The condition as the object of "have", such as `upstream=app3`. It contains text from the log.
     pub description: String,
@@ -80,7 +78,6 @@ pub struct Finding {
 
 /// The differences between the entries that pass a view's filters and the others.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Comparison {
     /// The overall result.
     pub verdict: Verdict,

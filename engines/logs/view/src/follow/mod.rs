@@ -33,7 +33,6 @@ fn wall_time() -> i64 {
 
 /// The result of [`Follower::read`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FollowProgress {
     /// More may be available at once.
     Busy,

@@ -36,7 +36,6 @@ const SUBJECT_LIMIT_DIVISOR: usize = 20;
 
 /// The configuration of a [`ChangeCollector`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ChangeConfig {
     /// The directory that contains `etc` and `var/log` (default: `/`).
     pub root: PathBuf,

@@ -33,7 +33,6 @@ const SND_WND: usize = 228;
 
 /// A socket with its recent activity. Only TCP has times and counters.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct SocketActivity {
     /// The socket, without its owner.
     pub socket: Socket,

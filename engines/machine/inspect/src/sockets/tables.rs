@@ -17,7 +17,6 @@ const LISTENING_FLAG: u32 = 0x1_0000;
 
 /// A line of /proc/net/unix. A connection has its listener's path on the server's side, and no path on the client's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnixSocket {
     /// The inode, which is 0 for a connection that has not been accepted.
     pub inode: u64,

@@ -25,7 +25,6 @@ const KEYWORDS: &str = "TRANSACTION WORK ISOLATION LEVEL READ WRITE ONLY COMMITT
 
 /// The rules for quotes and comments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Dialect {
     /// PostgreSQL's.
     Postgres,

@@ -20,7 +20,6 @@ const MAX_RESPONSE_HEAD_BYTES: usize = 4096;
 
 /// Where a kernel log comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Source {
     /// This machine: `/dev/kmsg`, else the journal, else `/var/log/kern.log`.
     Host,
@@ -71,7 +70,6 @@ impl Source {
 
 /// An error of opening or reading a source.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SourceError {
     /// Neither `/dev/kmsg` nor a fallback is readable.
     #[error("{0}; the journal and /var/log/kern.log are not readable either{advice}", advice = group_advice())]

@@ -10,7 +10,6 @@ use super::grammar::starts_with_any;
 
 /// A kernel message about failing hardware, a file-system error or a full table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failure {
     /// [`ReportKind::Hardware`], [`ReportKind::Filesystem`] or [`ReportKind::TableFull`].
     pub kind: ReportKind,

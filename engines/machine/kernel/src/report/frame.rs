@@ -36,7 +36,6 @@ const INTERRUPT_ENTRY: &str =
 
 /// One frame of a stack trace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Frame {
     /// The function's name, demangled if it is Rust code, or its address if the kernel had no symbol.
     pub function: String,

@@ -19,7 +19,6 @@ use crate::{OomVictim, Taint};
 
 /// The type of incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReportKind {
     /// A bad memory access or another exception in kernel code.
     Oops,
@@ -97,7 +96,6 @@ impl ReportKind {
 
 /// The fields of a report. Those that the log does not give are `None` or empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The type of incident.
     pub kind: ReportKind,

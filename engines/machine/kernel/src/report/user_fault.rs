@@ -4,7 +4,6 @@ use serde::Serialize;
 
 /// The details of a user process's segmentation fault or trap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct UserFault {
     /// The address that was accessed.
     #[serde(serialize_with = "serialize_hex")]

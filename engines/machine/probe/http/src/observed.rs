@@ -10,7 +10,6 @@ use crate::{Address, Incomplete, Observation, ObservedFlow, Role, exchange::elap
 
 /// A request and its response, as one process saw them. If both ends are traced, each reports its own.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ObservedOperation {
     /// The summary. For HTTP/1, as for HTTP/2, `shape` is the method and the path without its query, neither folded nor
     /// redacted. `http` is always `None`, since `flow` has the messages.
@@ -182,7 +181,6 @@ pub(crate) fn summarize(flow: &Flow) -> Operation {
 
 /// Totals since a probe started. Between two readings, a rate is the count divided by the increase of `observed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Coverage {
     /// The time since the start.
     pub elapsed: Duration,

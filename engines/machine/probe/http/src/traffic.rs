@@ -9,7 +9,6 @@ use crate::{Config, Coverage, HttpProbe, ObservedFlow, ObservedOperation, Role, 
 
 /// The settings of a [`TrafficProbe`].
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct TrafficConfig {
     /// The limits on stored bodies and on memory.
     pub limits: Config,

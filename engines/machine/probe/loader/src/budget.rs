@@ -27,7 +27,6 @@ impl Budget {
 /// A text that is not a [`Budget`].
 #[derive(Debug, thiserror::Error)]
 #[error("expected `off`, or a percentage of one CPU from {MIN_PERCENT} to {MAX_PERCENT}")]
-#[non_exhaustive]
 pub struct ParseBudgetError;
 
 impl FromStr for Budget {
@@ -53,7 +52,6 @@ impl fmt::Display for Budget {
 
 /// The averages of a span of time.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The CPU time that the probe took from other processes, where 1 is a whole CPU.
     pub cost: f64,
@@ -70,7 +68,6 @@ impl Usage {
 
 /// The cost of a running probe.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct Overhead {
     /// The limit on the cost.
     pub budget: Budget,

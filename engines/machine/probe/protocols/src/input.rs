@@ -24,7 +24,6 @@ impl Side {
 
 /// The facts known about a connection before its first byte.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct DecoderConfig {
     /// The end that accepted the connection. If unknown, it is inferred from the bytes.
     pub server: Option<Side>,
@@ -40,7 +39,6 @@ pub struct DecoderConfig {
 
 /// Consecutive bytes that one end sent.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Segment<'a> {
     /// The end that sent them.
     pub sender: Side,

@@ -11,7 +11,6 @@ pub(crate) const CLOSED: &str = "connection closed";
 /// An application protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Protocol {
     /// HTTP/1.0 or 1.1, which `qd-probe-http` decodes.
     Http1,
@@ -79,7 +78,6 @@ pub enum Outcome {
 /// The reason why an operation is not decoded, or only in part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum UndecodedReason {
     /// No decoder recognises the bytes.
     UnknownProtocol,
@@ -119,7 +117,6 @@ impl fmt::Display for UndecodedReason {
 
 /// A request and its response.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Operation {
     /// The protocol.
     pub protocol: Protocol,
@@ -191,7 +188,6 @@ impl Operation {
 
 /// The two messages of an HTTP/2 stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HttpExchange {
     /// The stream identifier.
     pub stream_id: u32,
@@ -205,7 +201,6 @@ pub struct HttpExchange {
 
 /// An HTTP/2 request or response.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HttpMessage {
     /// The known names and values in order, including pseudo-headers such as `:path`.
     pub headers: Vec<(String, String)>,

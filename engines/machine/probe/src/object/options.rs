@@ -4,7 +4,6 @@ use std::{fmt, str::FromStr};
 
 /// The settings for [`start_with_options`](super::start_with_options).
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ObjectOptions {
     /// The interface of the network programs that `hooks` does not name.
     pub interface: Option<String>,
@@ -24,7 +23,6 @@ pub struct Assignment {
 /// The error for an [`Assignment`] that lacks a name or a value.
 #[derive(Debug, thiserror::Error)]
 #[error("expected a name, `=` and a value")]
-#[non_exhaustive]
 pub struct ParseAssignmentError;
 
 impl FromStr for Assignment {

@@ -19,7 +19,6 @@ const LEADING_CHARS: usize = 24;
 
 /// The part that a line has in a [`Diff`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LineKind {
     /// It is in both versions.
     Context,
@@ -43,7 +42,6 @@ impl LineKind {
 
 /// One line of a [`Diff`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct DiffLine {
     /// Its part.
     pub kind: LineKind,
@@ -57,7 +55,6 @@ pub struct DiffLine {
 
 /// Changed lines that are close to each other, with their context.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Hunk {
     /// The header of a unified diff, such as `@@ -1,3 +1,3 @@`.
     pub header: String,
@@ -67,7 +64,6 @@ pub struct Hunk {
 
 /// The difference between two versions. It has no value that is a secret in either.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Diff {
     /// The changes, in the order of the file.
     pub hunks: Vec<Hunk>,

@@ -26,7 +26,6 @@ pub fn time_text(time: Timestamp) -> String {
 
 /// The source of an earlier version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// A copy that a session kept.
     Copy,
@@ -38,7 +37,6 @@ pub enum Origin {
 
 /// A version that differs from the one in use. It is displayed as its source: `the version of 13:40:02`.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct EarlierVersion {
     /// The content.
     pub version: Version,
@@ -70,7 +68,6 @@ impl fmt::Display for EarlierVersion {
 
 /// The options of [`FileHistory::read`].
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Lookup {
     /// The time at which the file is wanted (default: now).
     pub at: Option<Timestamp>,
@@ -80,7 +77,6 @@ pub struct Lookup {
 
 /// A file at one time, with the versions before that.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FileHistory {
     /// The version that was in use.
     pub version: Result<Version, ReadError>,

@@ -18,7 +18,6 @@ const MAX_SEARCHED_ENTRIES: usize = 2000;
 
 /// A file of this machine that is mounted in a container.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct MountedFile {
     /// The path on this machine.
     pub path: String,
@@ -134,7 +133,7 @@ fn container_paths(container: &Container, inside: impl Iterator<Item = String>) 
 
 #[cfg(test)]
 mod tests {
-    use qd_host_model::{Volume, with_fields};
+    use qd_host_model::Volume;
 
     use super::*;
 
@@ -146,16 +145,18 @@ mod tests {
         for name in ["compose.yaml", ".env", "conf/app.ini", "conf/sites/a", "outside.conf"] {
             fs::write(dir.path().join(name), "a").unwrap();
         }
-        let bind = with_fields!(Volume {
+        let bind = Volume {
             source: format!("{root}/conf"),
             destination: "/etc/app".to_owned(),
             is_bind: true,
-        });
-        let container = with_fields!(Container {
+            ..Volume::default()
+        };
+        let container = Container {
             project_directory: Some(root.to_owned()),
             compose_files: vec![format!("{root}/compose.yaml")],
             volumes: vec![bind],
-        });
+            ..Container::default()
+        };
         let inside = ["/etc/app/sites/a", "/etc/app/../outside.conf", "/etc/hosts"].map(str::to_owned);
         let expected = ["compose.yaml", ".env", "conf/app.ini", "conf/sites/a"].map(|name| format!("{root}/{name}"));
         assert_eq!(container_paths(&container, inside.into_iter()), expected);

@@ -22,7 +22,6 @@ const PRIVATE_KEY_MARK: &[u8] = b"PRIVATE KEY-----";
 
 /// The reason why a file's content is not available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// It is named like a file of secrets, or has a private key.
     #[error("it is a file of secrets, which qd neither copies nor shows")]
@@ -70,7 +69,6 @@ impl From<io::Error> for ReadError {
 
 /// The exact content of a file from some time on. It may have secrets, so `Debug` leaves it out.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Version {
     /// When the file got this content.
     pub time: Timestamp,
@@ -172,7 +170,6 @@ fn has_foreign_link(path: &Path, trusted: &[u32], depth: usize) -> bool {
 
 /// A file as it is now.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FileContent {
     /// The path as it was named.
     pub path: String,

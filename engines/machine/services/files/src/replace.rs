@@ -15,7 +15,6 @@ use crate::{FileContent, MAX_FILE_BYTES, Version, read::Stamp};
 
 /// The reason why a file was not replaced.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReplaceError {
     /// The file is no longer the one that was read.
     #[error("it was edited again after the difference was shown, and was left as it is")]

@@ -35,7 +35,6 @@ const SERVICE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// An observed edit of a service's file.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Edit {
     /// The names of the services that have the file.
     pub services: Vec<String>,

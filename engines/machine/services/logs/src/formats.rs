@@ -18,7 +18,6 @@ static LOADED: LazyLock<Result<ParserConfig, FormatsError>> =
 
 /// The reason why the user's log formats are left out.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FormatsError {
     /// A format or a setting is invalid.
     #[error(transparent)]

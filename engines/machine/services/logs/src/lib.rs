@@ -14,6 +14,7 @@ mod names;
 mod program;
 mod read;
 mod report;
+mod request;
 mod system;
 
 pub use qd_logs_source::{FileId, file_id, journal::query_journal, rotations, unrotated};
@@ -49,5 +50,6 @@ pub use crate::{
         range::{Extent, read_range},
     },
     report::{EntryReport, author_of, is_journal_entry, level_of, message_of},
+    request::{RequestOutcome, is_traffic_output},
     system::{MAX_LOG_AGE, SystemLog, is_installer_log, system_logs},
 };

@@ -176,7 +176,6 @@ fn names_info_level(record: &[u8]) -> bool {
 
 /// The failure or success that an entry without an HTTP status reports.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct EntryReport {
     /// The failure.
     pub failure: Option<ClassifiedEntry>,

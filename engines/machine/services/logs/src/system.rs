@@ -21,7 +21,6 @@ pub const MAX_LOG_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A log or a directory of logs in /var/log.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct SystemLog {
     /// The name of the file without `.log`, or of the directory.
     pub name: String,

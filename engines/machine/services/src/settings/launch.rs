@@ -47,7 +47,6 @@ enum UsualFile {
 
 /// The way in which a service is started.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Launch {
     /// The name of the unit or process.
     pub name: String,

@@ -27,7 +27,6 @@ pub use self::{
 
 /// A unit file or a file of configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConfigFile {
     /// The path as the service sees it.
     pub path: String,
@@ -37,7 +36,6 @@ pub struct ConfigFile {
 
 /// The settings in a service's unit, supervisor, arguments and configuration.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The addresses that it should listen on.
     pub listeners: Vec<Endpoint>,

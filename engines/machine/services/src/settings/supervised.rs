@@ -17,7 +17,6 @@ const NAME_VARIABLES: [&str; 3] = ["SUPERVISOR_GROUP_NAME", "SUPERVISOR_PROCESS_
 
 /// A manager of services other than the system's systemd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Supervisor {
     /// supervisord.
     Supervisord,
@@ -33,7 +32,6 @@ pub enum Supervisor {
 
 /// A program that a supervisor is configured to run.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct SupervisedProgram {
     /// Its supervisor.
     pub supervisor: Supervisor,

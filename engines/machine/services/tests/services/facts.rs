@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{
     Call, CallFailure, Condition, Detail, Endpoint, Entity, EntityKind, Fact, LoggedErrors, RequestSource, Requests,
-    Window, build, diagnose,
+    Window, diagnose,
 };
 use qd_services::{Service, ServiceFinder, Services, Work, WorkSource};
 
@@ -26,17 +26,21 @@ fn services(facts: Vec<(&str, Detail)>) -> Services {
     let facts = facts
         .into_iter()
         .map(|(name, detail)| Arc::new(Fact::new(unit(name), Timestamp::default(), detail)));
-    let window = build!(Window { facts: facts.collect() });
+    let window = Window {
+        facts: facts.collect(),
+        ..Window::default()
+    };
     let report = diagnose(std::slice::from_ref(&window));
     ServiceFinder::new(&machine.sample).with_facts(&window, &report).list()
 }
 
 fn condition(key: &str, severity: Severity) -> Detail {
-    Detail::Condition(Arc::new(build!(Condition {
+    Detail::Condition(Arc::new(Condition {
         rule: "unit-failed".to_owned(),
         key: key.to_owned(),
-        severity
-    })))
+        severity,
+        ..Condition::default()
+    }))
 }
 
 #[test]
@@ -52,11 +56,12 @@ fn a_service_fails_while_it_has_a_problem_even_if_it_is_dead() {
 #[test]
 fn a_share_of_failures_needs_both_counts() {
     let share = |failed, uncounted_errors| {
-        let requests = build!(Requests {
+        let requests = Requests {
             succeeded: 60,
             failed,
-            uncounted_errors
-        });
+            uncounted_errors,
+            ..Requests::default()
+        };
         let work = services(vec![("shop", Detail::Serves(requests))])
             .by_entity(&unit("shop"))
             .unwrap()
@@ -74,9 +79,16 @@ fn a_share_of_failures_needs_both_counts() {
 #[test]
 fn errors_in_another_log_make_the_share_unknown_unless_an_access_log_counts() {
     let share = |source| {
-        let requests = Detail::Serves(build!(Requests { succeeded: 60, source }));
+        let requests = Detail::Serves(Requests {
+            succeeded: 60,
+            source,
+            ..Requests::default()
+        });
         let evidence = vec![Detail::Logged(LoggedErrors::default())];
-        let errors = Detail::Condition(Arc::new(build!(Condition { evidence })));
+        let errors = Detail::Condition(Arc::new(Condition {
+            evidence,
+            ..Condition::default()
+        }));
         let services = services(vec![("shop", requests), ("shop", errors)]);
         let work = services.by_entity(&unit("shop")).unwrap().work;
         work.failure_share().map(|share| share.value)
@@ -87,7 +99,13 @@ fn errors_in_another_log_make_the_share_unknown_unless_an_access_log_counts() {
 
 #[test]
 fn each_figure_keeps_its_source() {
-    let services = services(vec![("shop", Detail::Serves(build!(Requests { succeeded: 60 })))]);
+    let services = services(vec![(
+        "shop",
+        Detail::Serves(Requests {
+            succeeded: 60,
+            ..Requests::default()
+        }),
+    )]);
     let probed = Work::from_counts(WorkSource::Probe, Duration::from_secs(10), 30, None);
     let work = probed.or(services.by_entity(&unit("shop")).unwrap().work);
     assert_eq!(
@@ -105,10 +123,11 @@ fn a_remote_address_is_not_the_local_listener_on_its_port() {
         let endpoint = Endpoint::Tcp((ip, 5432).into(), None);
         (
             "shop",
-            Detail::Calls(build!(Call {
+            Detail::Calls(Call {
                 endpoint,
-                failure: Some(CallFailure::TimedOut)
-            })),
+                failure: Some(CallFailure::TimedOut),
+                ..Call::default()
+            }),
         )
     };
     let services = services(vec![call([127, 0, 0, 1]), call([192, 0, 2, 7])]);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_diagnosis::{Endpoint, Lifecycle, RunState, build};
+use qd_diagnosis::{Endpoint, Lifecycle, RunState};
 use qd_host_model::{Container, Unit};
 use qd_services::{Service, ServiceFinder};
 
@@ -76,14 +76,16 @@ fn a_published_port_belongs_to_its_container_and_not_to_the_relay() {
         .listen(8080)
         .run(20, 1, "node index.js")
         .in_container(&id);
-    let containers = [Arc::new(build!(Container {
+    let containers = [Arc::new(Container {
         id: id.clone(),
         name: "shop".to_owned(),
-        lifecycle: build!(Lifecycle {
-            state: RunState::Running
-        }),
+        lifecycle: Lifecycle {
+            state: RunState::Running,
+            ..Lifecycle::default()
+        },
         published_ports: vec![(([0, 0, 0, 0], 8080).into(), 80)],
-    }))];
+        ..Container::default()
+    })];
     let finder = ServiceFinder::new(&machine.sample).with_container_names(|_| Some("shop".to_owned()));
     let services = finder.with_containers(&containers).list();
     let service = services.by_endpoint(&local(8080)).unwrap();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_diagnosis::{Entity, EntityKind, build};
+use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::Container;
 use qd_services::{SelectError, Service, ServiceFinder, select};
 
@@ -120,12 +120,13 @@ fn two_programs_of_one_name_are_ambiguous() {
 #[test]
 fn a_compose_service_selects_the_replicas_of_one_project() {
     let container = |project: &str, service: &str, number: u32| {
-        Arc::new(build!(Container {
+        Arc::new(Container {
             id: format!("{number}").repeat(64),
             name: format!("{project}-{service}-{number}"),
             project: Some(project.to_owned()),
             service: Some(service.to_owned()),
-        }))
+            ..Container::default()
+        })
     };
     let containers = [
         container("shop", "web", 1),

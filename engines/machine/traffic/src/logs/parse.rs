@@ -4,7 +4,7 @@ use qd_core::{Severity, Timestamp};
 use qd_logs_entry::{Entry, ScannedEntry};
 use qd_probe_protocols::{Operation, Outcome, Protocol};
 use qd_proxy_telemetry::Flow;
-use qd_watch_evidence::RequestOutcome;
+use qd_service_logs::RequestOutcome;
 
 use crate::{Request, request::LOGGED_ERROR};
 

@@ -23,8 +23,6 @@ use qd_pipeline_model::{
     MAX_BATCH_EVENTS, Metric, MetricBatch, Origin, Rows, Value,
 };
 
-#[allow(deprecated)]
-pub use crate::compat::{Decoded, Parsed};
 pub use config::{DecodingConfig, GelfValidation, ProtobufOptions};
 pub use statsd::StatsdOptions;
 

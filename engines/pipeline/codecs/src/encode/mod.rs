@@ -15,8 +15,6 @@ use std::fmt::Write as _;
 
 use qd_pipeline_model::{Batch, BuildError, EventKind, InputKinds, LogBatch, LogSchema, Metric, Rows, Value};
 
-#[allow(deprecated)]
-pub use crate::compat::Encoded;
 pub use config::{CsvOptions, EncodingConfig, MetricTagValues, QuoteStyle, SerializerConfig, SinkType};
 pub use json::write_string;
 pub use transform::{TimestampFormat, Transformer};

@@ -73,7 +73,7 @@ impl Client {
         };
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(qd_pipeline_tls::client(options, alpn)?)
-            .user_agent(concat!("quarterdeck/", qd_version::version!()))
+            .user_agent(concat!("quarterdeck/", env!("CARGO_PKG_VERSION")))
             .default_headers(headers)
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)

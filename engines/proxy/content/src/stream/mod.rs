@@ -18,7 +18,6 @@ pub use recorder::StreamRecorder;
 
 /// The way that a stream divides into messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StreamFraming {
     /// WebSocket frames.
     WebSocket,

@@ -15,8 +15,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use qd_proxy_policy::{Class, GrpcCode};
 
-#[allow(deprecated)]
-pub use crate::compat::{Closed, Open};
 pub use prometheus::Page;
 
 /// Upper bounds of the buckets of latencies, in milliseconds.

@@ -16,9 +16,6 @@ pub use plan::{FilePlan, Hunk, Plan};
 pub use stamp::Stamp;
 pub use template::{TemplateError, check_template};
 
-#[allow(deprecated)]
-pub use crate::compat::Work;
-
 /// An error that prevented a replacement or an undo.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {

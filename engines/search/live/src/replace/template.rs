@@ -6,7 +6,6 @@ use crate::CompiledQuery;
 
 /// A reference to a group that the expression does not have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TemplateError {
     /// A group's number is directly followed by text, as in `$1_new`.
     #[error("group `{group}{text}` not found: write ${{{group}}}{text}")]

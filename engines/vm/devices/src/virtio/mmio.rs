@@ -14,9 +14,6 @@ use super::queue::{Queue, QueueError};
 use super::{Device, F_EVENT_INDEX, F_INDIRECT, F_VERSION_1};
 use crate::{Interrupt, Memory};
 
-#[allow(deprecated)]
-pub use crate::compat::{Next, Refused};
-
 /// Bytes of address space that a device takes.
 pub const SIZE: u64 = 0x1000;
 /// Offset of the QueueNotify register. The driver writes a queue index to it.

@@ -12,9 +12,6 @@ use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend, VolatileSlice, bitmap::
 
 use crate::Memory;
 
-#[allow(deprecated)]
-pub use crate::compat::{Broken, behind};
-
 const NEXT: u16 = 1;
 const WRITE: u16 = 2;
 const INDIRECT: u16 = 4;

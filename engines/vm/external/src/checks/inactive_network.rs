@@ -194,7 +194,6 @@ pub(super) fn explain(name: &str, guest: &Guest, machine: &Machine<'_>) -> Obsta
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::build;
 
     use super::*;
     use crate::checks::render;
@@ -207,7 +206,10 @@ mod tests {
             0x0A01_0200_u32.to_be(),
             netmask.to_be()
         );
-        let links = [build!(Link { name: link.to_owned() })];
+        let links = [Link {
+            name: link.to_owned(),
+            ..Link::default()
+        }];
         let port_holder = |port: u16, _: IpAddr| (port == held_port).then(|| "named[7]".to_owned());
         let host = Host {
             links: &links,

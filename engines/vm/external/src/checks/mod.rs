@@ -13,9 +13,7 @@ mod state;
 use std::{cell::OnceCell, path::Path, sync::Arc};
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{
-    Claim, Condition, Coverage, Detail, Entity, Fact, Hop, Strength, Text, Window, build, diagnose, text,
-};
+use qd_diagnosis::{Claim, Condition, Coverage, Detail, Entity, Fact, Hop, Strength, Text, Window, diagnose, text};
 use qd_inspect::routing::{self, Link};
 
 pub use self::network::GuestBridge;
@@ -24,7 +22,6 @@ use crate::{Guest, files::RemoteMounts};
 
 /// The result of checking one guest.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Examination {
     /// The observations that rule a cause out.
     pub passed: Vec<Text>,
@@ -49,7 +46,10 @@ impl Examination {
         let details = faults.map(|condition| Detail::Condition(Arc::new(condition.clone())));
         let details = details.chain([Detail::Hop(Hop::default())]);
         let facts = details.map(|detail| Arc::new(Fact::new(Entity::default(), Timestamp::default(), detail)));
-        let report = diagnose(&[build!(Window { facts: facts.collect() })]);
+        let report = diagnose(&[Window {
+            facts: facts.collect(),
+            ..Window::default()
+        }]);
         let mut condition = Condition::clone(&report.diagnoses.first()?.cause.condition);
         condition.claim = None;
         Some(condition)
@@ -112,7 +112,7 @@ struct Examiner<'a> {
 impl Examiner<'_> {
     /// States a fault that is a finding of the machine. `next` has no label and no final period.
     fn fault(&mut self, rule: Rule, strength: Strength, reason: Text, next: Text) -> &mut Condition {
-        let condition = build!(Condition {
+        let condition = Condition {
             rule: rule.name.to_owned(),
             key: self.guest.id.clone(),
             severity: Severity::Error,
@@ -120,7 +120,8 @@ impl Examiner<'_> {
             summary: Text::new(rule.summary, Vec::new()),
             reason: Some(reason),
             advice: Some(text!("Next: {}.", next)),
-        });
+            ..Condition::default()
+        };
         self.claim(condition, strength)
     }
 
@@ -132,7 +133,11 @@ impl Examiner<'_> {
     }
 
     fn claim(&mut self, mut condition: Condition, strength: Strength) -> &mut Condition {
-        condition.claim = Some(Box::new(build!(Claim { strength, hop: Some(0) })));
+        condition.claim = Some(Box::new(Claim {
+            strength,
+            hop: Some(0),
+            ..Claim::default()
+        }));
         let index = self.found.conditions.len();
         self.found.conditions.push(condition);
         &mut self.found.conditions[index]

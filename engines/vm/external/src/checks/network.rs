@@ -34,7 +34,6 @@ const DEFAULT_MAC: &str = "52:54:00:12:34:56";
 
 /// A bridge that a guest's tap is in. Only `qd why` evaluates the firewall for it.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct GuestBridge {
     /// The name.
     pub name: String,
@@ -532,7 +531,6 @@ mod tests {
     use std::cell::OnceCell;
 
     use qd_core::{TimeContext, Timestamp};
-    use qd_diagnosis::build;
 
     use super::*;
     use crate::{Examination, files::RemoteMounts};
@@ -571,28 +569,31 @@ mod tests {
 
     #[test]
     fn the_macvtap_of_a_paused_guest_may_be_down() {
-        let links = vec![build!(Link {
-            name: "macvtap0".to_owned()
-        })];
+        let links = vec![Link {
+            name: "macvtap0".to_owned(),
+            ..Link::default()
+        }];
         assert_eq!(count_faults(State::Running, None, links.clone()), 1);
         assert_eq!(count_faults(State::Paused, None, links), 0);
     }
 
     #[test]
     fn a_network_of_libvirt_needs_no_uplink() {
-        let tap = build!(Link {
+        let tap = Link {
             index: 2,
             name: "vnet0".to_owned(),
             master: Some(1),
             is_up: true,
-            is_tap: true
-        });
-        let bridge = build!(Link {
+            is_tap: true,
+            ..Link::default()
+        };
+        let bridge = Link {
             index: 1,
             name: "br0".to_owned(),
             is_up: true,
-            is_bridge: true
-        });
+            is_bridge: true,
+            ..Link::default()
+        };
         let links = vec![tap, bridge];
         assert_eq!(count_faults(State::Running, None, links.clone()), 1);
         assert_eq!(count_faults(State::Running, Some("lab"), links), 0);
@@ -612,16 +613,15 @@ mod tests {
 
     #[test]
     fn the_first_break_between_a_tap_and_its_uplink_is_named() {
-        let link = |index, name: &str, master| {
-            build!(Link {
-                index,
-                name: name.to_owned(),
-                master,
-                is_up: true,
-                is_running: true,
-                is_bridge: index == 1,
-                is_tap: index == 0
-            })
+        let link = |index, name: &str, master| Link {
+            index,
+            name: name.to_owned(),
+            master,
+            is_up: true,
+            is_running: true,
+            is_bridge: index == 1,
+            is_tap: index == 0,
+            ..Link::default()
         };
         let judge = |change: fn(&mut [Link])| {
             let mut links = [

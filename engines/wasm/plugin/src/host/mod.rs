@@ -36,7 +36,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings of one plugin.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PluginConfig {
     /// `file:PATH`, or `zellij:NAME`, a name or a URL, whose file must be in a plugin directory.
     pub location: String,

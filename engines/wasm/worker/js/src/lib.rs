@@ -32,7 +32,6 @@ use qd_worker_model::{Console, Handler, Limits};
 
 /// The code, bindings and limits of a Worker.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct WorkerConfig {
     /// The main ES module. Imports are relative to it: `.json` files are parsed, `.txt`, `.html` and `.sql` files
     /// are strings, `.bin` files are `ArrayBuffer`s and `.wasm` files are `WebAssembly.Module`s. Stacks and errors name
@@ -101,7 +100,6 @@ pub struct Location {
 
 /// The reason that a Worker could not be loaded. It is displayed as `file:line:column: message`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub struct LoadError {
     /// The cause, such as `SyntaxError: expecting ';'`.
     pub message: String,

@@ -9,7 +9,6 @@ use crate::{Body, Handler, Outbound, Request};
 
 /// A call of a Worker, other than a request for its default export.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Event {
     /// A request for the `fetch` method of an entrypoint.
     Fetch(Entrypoint, Request),
@@ -26,7 +25,6 @@ pub enum Event {
 
 /// The export that a service binding selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entrypoint {
     /// The name of the export.
     pub name: String,
@@ -49,7 +47,6 @@ impl Entrypoint {
 
 /// A message between two runtimes. The host does not interpret it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RpcMessage {
     /// The serialized call or result.
     pub data: Bytes,
@@ -66,7 +63,6 @@ impl RpcMessage {
 
 /// One end of an RPC session. A runtime counts the messages that it has queued towards its own memory limit.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RpcChannel {
     /// The messages for the other end.
     pub sender: mpsc::UnboundedSender<RpcMessage>,
@@ -85,7 +81,6 @@ impl RpcChannel {
 }
 
 /// The Worker at the far end of a service binding, for one call.
-#[non_exhaustive]
 pub struct Callee {
     /// The Worker.
     pub handler: Arc<dyn Handler>,

@@ -76,7 +76,6 @@ pub struct NetworkError(pub String);
 
 /// The reason that a Worker produced no response. The runtime has already logged the details to its [`Console`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HandlerError {
     /// It threw, trapped, returned something else, or waits for something that cannot happen.
     #[error("worker exception")]
@@ -138,7 +137,6 @@ pub enum LogLevel {
 
 /// The origin of a [`LogEntry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LogKind {
     /// The Worker's own output.
     Console,
@@ -170,7 +168,6 @@ pub type Console = Arc<dyn Fn(LogEntry) + Send + Sync>;
 ///
 /// The Worker accepts it with a response whose status is 101 and whose body stream has the frames for the client. The
 /// host completes the handshake.
-#[non_exhaustive]
 pub struct Upgrade {
     /// The bytes that the client sends after the response, until it disconnects.
     pub incoming: BoxStream<'static, Result<Bytes, NetworkError>>,

@@ -62,7 +62,6 @@ pub struct Query {
 
 /// The result of a query or statement.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct QueryResult {
     /// The names of the columns. They may repeat, and are empty for a statement that cannot return rows.
     pub columns: Vec<String>,
@@ -74,7 +73,6 @@ pub struct QueryResult {
 
 /// The statistics of a query, with D1's field names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Meta {
     /// The elapsed time in milliseconds.
     pub duration: f64,

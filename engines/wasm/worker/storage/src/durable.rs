@@ -48,7 +48,6 @@ const SCHEDULE_FORMAT: Format = Format {
 
 /// The name of a database in an [`ObjectStore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ObjectKey {
     /// The storage of one object.
     Object {
@@ -63,7 +62,6 @@ pub enum ObjectKey {
 
 /// The author and the purpose of SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// A Worker's own SQL, which runs in the sandbox.
     Worker,

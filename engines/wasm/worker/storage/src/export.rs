@@ -21,7 +21,6 @@ const PARTS_TABLE: &str = "_qd_export_parts";
 
 /// The contents of an export (default: everything).
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExportOptions {
     /// Whether it creates the tables, indexes, views and triggers.
     pub has_schema: bool,

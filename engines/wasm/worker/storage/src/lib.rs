@@ -36,7 +36,6 @@ pub use sandbox::Budget;
 
 /// A failed storage operation.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The namespace or database could not be opened.
     #[error("cannot open {}: {reason}", path.display())]

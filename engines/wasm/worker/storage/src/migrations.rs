@@ -16,7 +16,6 @@ pub const MIGRATIONS_TABLE: &str = "d1_migrations";
 
 /// An `.sql` file in the directory of migrations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Migration {
     /// The file name.
     pub name: String,

@@ -34,7 +34,6 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The component, environment and limits of a Worker.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct WasiConfig {
     /// The component, in the binary or text format.
     pub path: PathBuf,
@@ -61,7 +60,6 @@ impl WasiConfig {
 /// The reason that a component could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot load {}: {reason}", path.display())]
-#[non_exhaustive]
 pub struct LoadError {
     /// The component's file.
     pub path: PathBuf,

@@ -173,7 +173,6 @@ impl Traffic {
 #[cfg(test)]
 pub(super) mod tests {
     use qd_diagnosis::RecentRequests;
-    use qd_host_model::with_fields;
 
     use super::*;
 
@@ -183,21 +182,24 @@ pub(super) mod tests {
 
     /// Returns figures from the second 95 on, in which one route failed last and succeeded last at these seconds.
     pub(in super::super) fn requests(counts: &[[u32; 2]], last_failure: i64, last_success: i64) -> Requests {
-        let route = with_fields!(FailedRoute {
+        let route = FailedRoute {
             failures: 20,
             last_failure: at(last_failure),
-            last_success: at(last_success)
-        });
-        let recent = with_fields!(RecentRequests {
+            last_success: at(last_success),
+            ..FailedRoute::default()
+        };
+        let recent = RecentRequests {
             start: at(95),
             counts: [&[[2, 2]; 5], counts].concat(),
-            failed_routes: vec![route]
-        });
-        with_fields!(Requests {
+            failed_routes: vec![route],
+            ..RecentRequests::default()
+        };
+        Requests {
             succeeded: 20,
             failed: 20,
-            recent
-        })
+            recent,
+            ..Requests::default()
+        }
     }
 
     fn tally(counts: &[[u32; 2]], last_failure: i64, last_success: i64) -> (Evidence, u64, u64) {

@@ -21,7 +21,6 @@ use crate::{Client, ClientConfig, ClusterId, Error, ListQuery, Watch, WatchEvent
 
 /// The logs of a changing set of pods: `kube://NAMESPACE/*[?selector=…&node=…&all-containers&context=…&kubeconfig=…]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogSelector {
     /// The namespace (default: all, written `*`).
     pub namespace: Option<String>,

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use qd_catalog::{Role, Tag};
 use qd_core::Severity;
-use qd_diagnosis::{Detail, Quote, build};
+use qd_diagnosis::{Detail, Quote};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 
 use super::{
@@ -364,10 +364,11 @@ pub(super) fn add_server_error(analysis: &mut Analysis<'_>, failing: &FailingWor
         .since(Some(failing.harm.since))
         .command(command)
         .advice(advice);
-    let quotation = build!(Quote {
+    let quotation = Quote {
         place: target.pod.to_string(),
-        message: error.message.text()
-    });
+        message: error.message.text(),
+        ..Quote::default()
+    };
     cause.condition.evidence.push(Detail::Quoted(quotation));
     cause.step = catalog_step(&entry.meaning, &target.workload);
     let id = analysis.add_without_blame(cause, &target.pod);

@@ -7,7 +7,7 @@ use std::{
 
 use futures::{StreamExt, future::join};
 use qd_core::Timestamp;
-use qd_diagnosis::{Change, build};
+use qd_diagnosis::Change;
 use qd_kube_client::{Client, percent_encode};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -98,12 +98,11 @@ pub(super) struct WorkloadChange {
 
 impl WorkloadChange {
     pub(super) fn facts(&self) -> impl Iterator<Item = Change> {
-        self.differences.iter().map(|difference| {
-            build!(Change {
-                time: self.time,
-                subject: self.subject.clone(),
-                summary: difference.clone()
-            })
+        self.differences.iter().map(|difference| Change {
+            time: self.time,
+            subject: self.subject.clone(),
+            summary: difference.clone(),
+            ..Change::default()
         })
     }
 }

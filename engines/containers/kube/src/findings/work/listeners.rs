@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_catalog::{Catalog, Meaning, Program, Tag};
 use qd_core::Timestamp;
-use qd_diagnosis::{Detail, Quote, build};
+use qd_diagnosis::{Detail, Quote};
 use qd_host_model::evidence::ErrorClass;
 use qd_kube_client::Client;
 use tokio::time::Instant;
@@ -172,10 +172,11 @@ async fn examine<'a>(
         .advice("Let it listen on 0.0.0.0, on the Service's target port.");
     if let Some((message, meaning)) = line {
         cause.step = catalog_step(&meaning, &workload);
-        cause.condition.evidence.push(Detail::Quoted(build!(Quote {
+        cause.condition.evidence.push(Detail::Quoted(Quote {
             place: name.to_string(),
-            message: message.text()
-        })));
+            message: message.text(),
+            ..Quote::default()
+        }));
     }
     Some(cause)
 }

@@ -16,7 +16,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use qd_catalog::Tag;
 use qd_core::{HumanDuration, Severity, Timestamp};
-use qd_diagnosis::{Detail, Quote, Text, build, text};
+use qd_diagnosis::{Detail, Quote, Text, text};
 use qd_host_model::evidence::ErrorClass;
 use qd_kube_client::Client;
 
@@ -233,10 +233,11 @@ impl FailingWorkload<'_> {
             }
         };
         let quotation = self.harm.message.as_ref().map(|message| {
-            Detail::Quoted(build!(Quote {
+            Detail::Quoted(Quote {
                 place: self.log.target.pod.to_string(),
-                message: message.text()
-            }))
+                message: message.text(),
+                ..Quote::default()
+            })
         });
         [Detail::Note(measurement)]
             .into_iter()

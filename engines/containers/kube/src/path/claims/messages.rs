@@ -2,7 +2,7 @@
 
 use qd_catalog::Tag;
 use qd_core::Severity;
-use qd_diagnosis::{Basis, Detail, Harm, Link, Mark, Quote, Strength, Symptom, build, text};
+use qd_diagnosis::{Basis, Detail, Harm, Link, Mark, Quote, Strength, Symptom, text};
 use qd_host_model::evidence::ErrorClass;
 
 use super::{Scene, Suspect};
@@ -81,10 +81,11 @@ fn suspect(scene: &Scene<'_>, position: usize, index: usize, line: &Line<'_>) ->
             repetition.target.workload.to_string()
         );
     }
-    condition.evidence.push(Detail::Quoted(build!(Quote {
+    condition.evidence.push(Detail::Quoted(Quote {
         place: line.target.pod.to_string(),
-        message: line.message.text()
-    })));
+        message: line.message.text(),
+        ..Quote::default()
+    }));
     let (first, last) = (*line.times.start(), *line.times.end());
     let link = if series.is_coincident() {
         ", together with the affected requests"

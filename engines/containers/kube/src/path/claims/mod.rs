@@ -9,7 +9,7 @@ mod responses;
 use std::sync::Arc;
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Claim, Condition, Detail, Fact, Harm, Strength, Symptom, Text, Usage, build, list, text};
+use qd_diagnosis::{Claim, Condition, Detail, Fact, Harm, Strength, Symptom, Text, Usage, list, text};
 use qd_kube_client::Client;
 use serde_json::Value;
 
@@ -30,16 +30,18 @@ impl Suspect {
     fn new(rule: &str, hop: usize, object: &ObjectName, strength: Strength, summary: Text) -> Self {
         Self {
             object: object.clone(),
-            condition: build!(Condition {
+            condition: Condition {
                 rule: rule.to_owned(),
                 key: format!("{object} at hop {hop}"),
                 severity: Severity::Error,
                 summary,
-            }),
-            claim: build!(Claim {
+                ..Condition::default()
+            },
+            claim: Claim {
                 strength,
-                hop: Some(hop)
-            }),
+                hop: Some(hop),
+                ..Claim::default()
+            },
             since: None,
         }
     }
@@ -115,7 +117,7 @@ impl Scene<'_> {
         let slowest = delays::slowest(self);
         let mut facts = Vec::new();
         for (position, hop) in self.hops.iter().enumerate() {
-            let stated = build!(qd_diagnosis::Hop {
+            let stated = qd_diagnosis::Hop {
                 position,
                 caller: hop.call.map(|(caller, _)| caller),
                 usage: hop.call.map_or(Usage::Named, |(_, edge)| edge.usage),
@@ -123,7 +125,8 @@ impl Scene<'_> {
                 is_slowest: slowest == Some(position),
                 is_serving: position == 0 && self.traffic.is_serving,
                 is_checked: self.survey.has_checked(hop.node) && !hop.node.is_down() && !hop.node.is_external(),
-            });
+                ..qd_diagnosis::Hop::default()
+            };
             facts.push(Fact::new(hop.node.name.to_entity(), now, Detail::Hop(stated)));
         }
         let symptom = self.symptom().cloned().map(Detail::Symptom);

@@ -30,7 +30,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a [`MapNode`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum NodeHealth {
     /// It has no pods by which to judge it, or could not be checked.
     #[default]
@@ -47,7 +46,6 @@ pub enum NodeHealth {
 
 /// The unfinished pods of a workload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PodCounts {
     /// The pods that receive requests.
     pub ready: u64,
@@ -59,7 +57,6 @@ pub struct PodCounts {
 
 /// A route, a workload with its Services, or a Service that is at fault or has no workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MapNode {
     /// The object.
     pub name: ObjectName,
@@ -81,7 +78,6 @@ pub struct MapNode {
 
 /// The objects around a subject, as of one check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CallMap {
     /// The nodes. The first is the subject, or the workload behind it.
     pub nodes: Vec<MapNode>,

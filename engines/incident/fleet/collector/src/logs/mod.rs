@@ -44,7 +44,6 @@ pub const MAX_NOTES: usize = 20;
 
 /// The failure of a query.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A filter cannot be used.
     #[error("invalid filter: {0}")]

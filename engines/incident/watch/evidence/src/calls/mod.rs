@@ -16,7 +16,6 @@ use qd_facts::PolledStores;
 use qd_host_model::{
     Sample,
     evidence::{ERROR_WINDOW, ErrorClass, ErrorMessage, Log, LogLine, LogOrigin},
-    with_fields,
 };
 use qd_inspect::{fields::paired_counter, kernel};
 use qd_probe_loader::{Capability, LoadError, Object, Probe, Target, include_bytes_aligned};
@@ -187,11 +186,12 @@ impl CallCollector {
         let message = failure.message;
         if failure.is_output {
             let is_error = is_failure(None, message.text.as_bytes()) || message.text.contains("Error");
-            program.tally.add_last_line(with_fields!(LogLine {
+            program.tally.add_last_line(LogLine {
                 time,
                 is_error,
-                message
-            }));
+                message,
+                ..LogLine::default()
+            });
         } else {
             program.tally.add(&Event {
                 time,
@@ -244,13 +244,12 @@ impl Collector for CallCollector {
             if repeated.any(|it| !is_trial(&it.example)) {
                 self.useful_at = Some(input.sample.uptime);
             }
-            let log = |origin, label: &str| {
-                with_fields!(Log {
-                    origin,
-                    label: label.to_owned(),
-                    program: name.clone(),
-                    pids: vec![program.pid, *ppid]
-                })
+            let log = |origin, label: &str| Log {
+                origin,
+                label: label.to_owned(),
+                program: name.clone(),
+                pids: vec![program.pid, *ppid],
+                ..Log::default()
             };
             if !program.tally.is_quiet() {
                 let mut log = log(LogOrigin::Calls, "its system calls");
@@ -301,7 +300,11 @@ mod tests {
                 let (rule, endpoint) = (rule.to_owned(), Some(Endpoint::Tcp(address(port), None)));
                 (
                     Entity::new(EntityKind::Program, "a"),
-                    with_fields!(Condition { rule, endpoint }),
+                    Condition {
+                        rule,
+                        endpoint,
+                        ..Condition::default()
+                    },
                 )
             }),
         );

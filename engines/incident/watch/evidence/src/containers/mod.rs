@@ -15,7 +15,6 @@ use qd_diagnosis::{Coverage, Detail, Entity, Fact, Visibility, text};
 use qd_host_model::{
     Container, ProcessId, Sample,
     evidence::{Evidence, Log},
-    with_fields,
 };
 
 use self::{
@@ -79,10 +78,11 @@ impl ContainerEvidence {
         evidence.logs.extend(self.logs);
         // Each result has a fact of coverage, so without one the collector has not responded.
         evidence.facts.extend(self.facts.is_empty().then(|| {
-            Arc::new(coverage_fact(with_fields!(Coverage {
+            Arc::new(coverage_fact(Coverage {
                 visibility: Visibility::Hidden,
-                reason: Some(text!("Containers are not checked: reading them has not finished"))
-            })))
+                reason: Some(text!("Containers are not checked: reading them has not finished")),
+                ..Coverage::default()
+            }))
         }));
         evidence.facts.extend(self.facts);
     }
@@ -129,9 +129,10 @@ impl Collector for ContainerCollector {
         }
         output.is_loaded = self.sources.iter().all(Source::is_loaded);
         let gaps = self.sources.iter().filter_map(|source| gap(source, notices));
-        let coverage = gaps.max_by_key(|it| it.visibility).unwrap_or(with_fields!(Coverage {
-            visibility: Visibility::Complete
-        }));
+        let coverage = gaps.max_by_key(|it| it.visibility).unwrap_or(Coverage {
+            visibility: Visibility::Complete,
+            ..Coverage::default()
+        });
         let fact = coverage_fact(coverage);
         self.coverage.take_if(|old| **old != fact);
         output
@@ -160,7 +161,6 @@ impl ContainerCollector {
 
 /// The containers of this machine, read once.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ContainerList {
     /// Those of the runtimes that responded, also the stopped ones.
     pub containers: Vec<Arc<Container>>,
@@ -210,11 +210,10 @@ fn coverage_fact(mut coverage: Coverage) -> Fact {
 fn gap(source: &Source, notices: &mut Vec<String>) -> Option<Coverage> {
     let command = source.client.runtime.command();
     let Some(error) = &source.error else {
-        return (!source.is_complete()).then(|| {
-            with_fields!(Coverage {
-                visibility: Visibility::Partial,
-                reason: Some(text!("Some containers of {} have not been inspected", command)),
-            })
+        return (!source.is_complete()).then(|| Coverage {
+            visibility: Visibility::Partial,
+            reason: Some(text!("Some containers of {} have not been inspected", command)),
+            ..Coverage::default()
         });
     };
     let kind = if let RuntimeError::Io(error) = error {
@@ -229,7 +228,7 @@ fn gap(source: &Source, notices: &mut Vec<String>) -> Option<Coverage> {
     notices.push(format!(
         "The containers of {command} are not checked: {error}; {remedy}."
     ));
-    Some(with_fields!(Coverage {
+    Some(Coverage {
         // A daemon without a socket here is starting, or belongs to another mount namespace.
         visibility: if kind == Some(ErrorKind::NotFound) {
             Visibility::Partial
@@ -242,7 +241,8 @@ fn gap(source: &Source, notices: &mut Vec<String>) -> Option<Coverage> {
             error.to_string()
         )),
         remedy: Some(remedy.into()),
-    }))
+        ..Coverage::default()
+    })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Lifecycle, RunResult, RunState};
-use qd_host_model::{Container, Volume, with_fields};
+use qd_host_model::{Container, Volume};
 use serde_json::{Value, json};
 
 /// A published range of ports can be long, and each port becomes a fact.
@@ -100,7 +100,7 @@ fn lifecycle(inspected: &Value, policy: &str) -> Lifecycle {
         || state["StoppedByUser"] == true
         || matches!(exit_code, Some(130 | 137 | 143)) && result != RunResult::OutOfMemory;
     let follows_failure = !has_ended && restarts > 0 && policy == "on-failure";
-    with_fields!(Lifecycle {
+    Lifecycle {
         state: match status {
             "running" if state["Health"]["Status"] == "unhealthy" => RunState::Unhealthy,
             "running" => RunState::Running,
@@ -121,7 +121,8 @@ fn lifecycle(inspected: &Value, policy: &str) -> Lifecycle {
         started_at,
         ended_at,
         restarts,
-    })
+        ..Lifecycle::default()
+    }
 }
 
 /// Adds the result of the previous run, which a restart resets, and whether the last run was stopped on request.
@@ -164,12 +165,13 @@ fn published_ports(bindings: &Value) -> Vec<(SocketAddr, u16)> {
 }
 
 fn volume(mount: &Value) -> Option<Volume> {
-    Some(with_fields!(Volume {
+    Some(Volume {
         source: string(&mount["Source"])?,
         destination: string(&mount["Destination"])?,
         is_writable: mount["RW"] == true,
         is_bind: mount["Type"] == "bind",
-    }))
+        ..Volume::default()
+    })
 }
 
 fn variable(assignment: &Value) -> Option<(String, u64)> {
@@ -226,7 +228,7 @@ pub(super) fn container(inspected: &Value, client: &'static str) -> Option<Conta
         .filter(|_| state["Health"]["Status"] == "unhealthy");
     let paths = |name: &str| Vec::from_iter(label(name).unwrap_or_default().split_terminator(',').map(str::to_owned));
     let bound = published_ports(&inspected["NetworkSettings"]["Ports"]);
-    Some(with_fields!(Container {
+    Some(Container {
         id: string(&inspected["Id"])?,
         name: qd_os::text::escape_line(inspected["Name"].as_str()?.trim_start_matches('/')),
         client,
@@ -274,7 +276,8 @@ pub(super) fn container(inspected: &Value, client: &'static str) -> Option<Conta
         project_directory: label("project.working_dir"),
         compose_files: paths("project.config_files"),
         compose_env_files: paths("project.environment_file"),
-    }))
+        ..Container::default()
+    })
 }
 
 #[cfg(test)]

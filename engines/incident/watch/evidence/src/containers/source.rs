@@ -13,7 +13,6 @@ use qd_diagnosis::{Address, Detail, Endpoint, Fact, Listener, ListenerState, Run
 use qd_host_model::{
     Container, container_id,
     evidence::{Log, LogOrigin},
-    with_fields,
 };
 use qd_inspect::ProcessDir;
 use serde_json::Value;
@@ -297,7 +296,7 @@ fn facts(container: &Container) -> Vec<Arc<Fact>> {
         .map(|(host, _)| *host)
         .chain(exposed)
         .map(|address| {
-            Detail::Listens(with_fields!(Listener {
+            Detail::Listens(Listener {
                 endpoint: Endpoint::Tcp(address, None),
                 state: if is_up {
                     ListenerState::Open
@@ -305,17 +304,19 @@ fn facts(container: &Container) -> Vec<Arc<Fact>> {
                     ListenerState::Configured
                 },
                 source: format!("its {} ports", if is_on_host { "exposed" } else { "published" }),
-            }))
+                ..Listener::default()
+            })
         });
     let pid = container.pid.filter(|_| !container.addresses.is_empty());
     let address = pid
         .and_then(|pid| ProcessDir::new(pid).namespace("net"))
         .map(|namespace| {
-            Detail::Address(with_fields!(Address {
+            Detail::Address(Address {
                 ips: container.addresses.iter().map(|(ip, _)| *ip).collect(),
                 namespace: Some(namespace),
                 is_private: true,
-            }))
+                ..Address::default()
+            })
         });
     let since = container.lifecycle.started_at.unwrap_or(container.created_at);
     listeners

@@ -2,7 +2,7 @@
 
 use qd_catalog::Program;
 use qd_core::Timestamp;
-use qd_host_model::{Process, Sample, evidence::Certificate, with_fields};
+use qd_host_model::{Process, Sample, evidence::Certificate};
 use qd_inspect::{
     ProcessDir,
     config::{command_words, words},
@@ -152,9 +152,10 @@ fn parse(bytes: &[u8]) -> Option<Certificate> {
         })
     });
     let time = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
-    Some(with_fields!(Certificate {
+    Some(Certificate {
         name: name.unwrap_or("an unnamed subject").to_owned(),
         not_before: time(certificate.validity().not_before),
         not_after: time(certificate.validity().not_after),
-    }))
+        ..Certificate::default()
+    })
 }

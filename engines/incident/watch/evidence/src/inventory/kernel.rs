@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::Timestamp;
-use qd_host_model::{evidence::KernelError, with_fields};
+use qd_host_model::evidence::KernelError;
 use qd_kernel::{Failure, KmsgEvent, KmsgReader};
 
 const MAX_AGE: Duration = Duration::from_secs(600);
@@ -36,11 +36,10 @@ impl KernelLog {
                 && (self.errors.len() < MAX_SUBJECTS || self.errors.contains_key(&subject))
             {
                 let known = self.errors.entry(subject.clone());
-                let error = known.or_insert_with(|| {
-                    with_fields!(KernelError {
-                        subject,
-                        since: record.time
-                    })
+                let error = known.or_insert_with(|| KernelError {
+                    subject,
+                    since: record.time,
+                    ..KernelError::default()
                 });
                 (error.last, error.count) = (record.time, error.count + 1);
                 if severity > error.severity {

@@ -11,7 +11,6 @@ use crate::FoundLog;
 
 /// The settings in a service's unit, supervisor, arguments and configuration.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ServiceSettings {
     /// The addresses that it should listen on.
     pub listeners: Vec<Endpoint>,

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use qd_host_model::{
     Sample, Unit,
     evidence::{Log, LogOrigin},
-    with_fields,
 };
 use qd_service_logs::launch_logs;
 use qd_services::settings::Launch;
@@ -30,13 +29,12 @@ fn read(sample: &Sample, unit: &Unit, launch: &Launch) -> Vec<Arc<Log>> {
         .filter_map(|setting| {
             let file = setting.open(sample)?;
             let is_own = failed_at.is_none_or(|time| file.modified().since(time) <= MAX_WRITE_DELAY);
-            is_own.then(|| {
-                with_fields!(Log {
-                    label: setting.path.clone(),
-                    program: unit.name.clone(),
-                    unit: Some(unit.name.clone()),
-                    last_lines: last_lines(&file, setting.program(launch)),
-                })
+            is_own.then(|| Log {
+                label: setting.path.clone(),
+                program: unit.name.clone(),
+                unit: Some(unit.name.clone()),
+                last_lines: last_lines(&file, setting.program(launch)),
+                ..Log::default()
             })
         });
     logs.map(Arc::new).collect()

@@ -4,17 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use qd_catalog::{Catalog, ClassifiedEntry, Program, Tag};
 use qd_core::{Severity, Timestamp};
-use qd_host_model::{
-    evidence::{ErrorClass, ErrorMessage, Log, LogLine},
-    with_fields,
-};
+use qd_host_model::evidence::{ErrorClass, ErrorMessage, Log, LogLine};
 use qd_logs_entry::ScannedEntry;
 pub(super) use qd_service_logs::message_of as message;
-use qd_service_logs::{EntryReport, author_of};
+use qd_service_logs::{EntryReport, RequestOutcome, author_of, is_traffic_output};
 
 use crate::{
     classify::classify,
-    requests::{Request, RequestOutcome, WorkMessage},
+    requests::{Request, WorkMessage},
     tally::{Event, Tally},
 };
 
@@ -30,11 +27,12 @@ fn status_error(entry: &ScannedEntry<'_>, status: u16) -> ErrorMessage {
         .iter()
         .find_map(|name| entry.field(name));
     let request = path.map_or_else(|| message(entry), |path| format!("status {status} for {path}"));
-    with_fields!(ErrorMessage {
+    ErrorMessage {
         text: classify(&request).text,
         class: ErrorClass::Status(status),
         is_client_fault: matches!(status, 400..=499 | 501 | 505),
-    })
+        ..ErrorMessage::default()
+    }
 }
 
 /// Adds the group of an exception that is in the entry's fields, not in its message.
@@ -61,7 +59,7 @@ impl Outcome {
     pub(super) fn new(entry: &ScannedEntry<'_>, writer: Option<&'static Program>, level: Option<Severity>) -> Self {
         let request = RequestOutcome::from_entry(entry);
         let author = author_of(entry, writer);
-        let has_status = request.and_then(RequestOutcome::status).is_some() || crate::is_traffic_output(entry);
+        let has_status = request.and_then(RequestOutcome::status).is_some() || is_traffic_output(entry);
         let report = (!has_status).then(|| EntryReport::new(entry, author, level));
         let EntryReport { failure, stated, .. } = report.unwrap_or_default();
         Self {
@@ -129,11 +127,12 @@ impl Stream {
     }
 
     pub(super) fn add_last_line(&mut self, entry: &ScannedEntry<'_>, event: Event) {
-        let mut line = with_fields!(LogLine {
+        let mut line = LogLine {
             time: event.time,
             is_error: event.error.is_some(),
             message: event.error.unwrap_or_else(|| classify(&message(entry))),
-        });
+            ..LogLine::default()
+        };
         line.is_severe_warning = event.level == Some(Severity::Warn)
             && (Catalog::current().classify(None, event.level, &line.message.text)).has(Tag::Severe);
         if !line.message.text.is_empty() {

@@ -6,7 +6,6 @@ use qd_core::Timestamp;
 use qd_host_model::{
     Sample, container_id,
     evidence::{ERROR_WINDOW, Log},
-    with_fields,
 };
 use qd_logs_entry::ScannedEntry;
 use qd_service_logs::{Follower, LogFile, OpenLog};
@@ -139,11 +138,12 @@ impl FollowedFile {
     fn describe(&self, program: &str, pid: Option<u32>, sample: &Sample) -> Log {
         let main = self.log.writers.first();
         let container = container_id(&self.log.label).or_else(|| main?.info.container_id());
-        let mut log = with_fields!(Log {
+        let mut log = Log {
             origin: self.log.origin,
             label: self.log.label.clone(),
             container: container.map(str::to_owned),
-        });
+            ..Log::default()
+        };
         if program.is_empty() || !self.log.is_syslog() && main.is_some() {
             let file_name = self.log.label.rsplit('/').next().unwrap_or_default();
             main.map_or(file_name, |main| &main.info.name)

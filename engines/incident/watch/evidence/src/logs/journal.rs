@@ -11,7 +11,7 @@ use qd_diagnosis::{Coverage, text};
 use qd_host_model::{
     Sample, container_id,
     evidence::{ERROR_WINDOW, Log},
-    short_container_id, with_fields,
+    short_container_id,
 };
 use qd_logs_entry::ScannedEntry;
 use qd_service_logs::{JournalFollower, JournalWriter, has_journal, level_of, query_journal, scan_journal};
@@ -45,12 +45,13 @@ pub(super) fn stream_name(entry: &ScannedEntry<'_>) -> Option<String> {
 fn container_log(sample: &Sample, id: &str) -> Log {
     let members = sample.processes.iter().filter(|it| it.info.container_id() == Some(id));
     let main = members.min_by_key(|it| it.id.start_ticks);
-    with_fields!(Log {
+    Log {
         label: format!("the journal of container {}", short_container_id(id)),
         program: main.map_or(short_container_id(id), |it| &it.info.name).to_owned(),
         pids: Vec::from_iter(main.map(|it| it.id.pid)),
         container: Some(id.to_owned()),
-    })
+        ..Log::default()
+    }
 }
 
 fn query(arguments: &[&str], now: Timestamp, each: &mut dyn FnMut(&JournalWriter, &ScannedEntry<'_>)) {
@@ -122,12 +123,13 @@ impl Journal {
                 if is_container(name) {
                     return container_log(sample, name);
                 }
-                with_fields!(Log {
+                Log {
                     label: format!("the journal of {name}"),
                     program: name.clone(),
                     pids: Vec::from_iter(pid),
                     unit: is_service(name).then(|| name.clone()),
-                })
+                    ..Log::default()
+                }
             })
         };
         self.streams.iter_mut().map(publish).collect()

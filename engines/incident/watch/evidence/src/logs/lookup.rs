@@ -20,7 +20,6 @@ const TAIL_BYTES: u64 = 256 << 10;
 
 /// A log file and its writers.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct FoundLog {
     /// A path for [`crate::files::open_regular`].
     pub path: String,
@@ -73,7 +72,6 @@ pub fn journal_tail(field: &'static str, value: &str, now: Timestamp) -> Vec<Log
 
 /// A request in an access log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoggedRequest {
     /// The status of the response.
     pub status: u16,
@@ -139,7 +137,6 @@ impl LoggedRequest {
 
 /// A classified entry of a log. Its texts are not redacted.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct LogEntry {
     /// Its own time.
     pub time: Option<Timestamp>,

@@ -5,7 +5,6 @@ pub(crate) mod file;
 pub(crate) mod journal;
 pub(crate) mod lookup;
 mod output;
-pub(crate) mod viewers;
 
 use std::{
     collections::{BTreeMap, BinaryHeap},

@@ -7,7 +7,6 @@ use qd_core::Timestamp;
 use qd_host_model::{
     Container,
     evidence::{Log, LogLine},
-    with_fields,
 };
 use qd_logs_entry::Scanner;
 use qd_service_logs::OpenLog;
@@ -52,13 +51,12 @@ pub(crate) fn parse_output(
             lines.drain(..lines.len().saturating_sub(MAX_LAST_LINES));
         }
     });
-    let mut log = Arc::unwrap_or_clone(stream.publish(now, || {
-        with_fields!(Log {
-            label: format!("the output of {}", container.name),
-            program: container.name.clone(),
-            pids: Vec::from_iter(container.pid),
-            container: Some(container.id.clone()),
-        })
+    let mut log = Arc::unwrap_or_clone(stream.publish(now, || Log {
+        label: format!("the output of {}", container.name),
+        program: container.name.clone(),
+        pids: Vec::from_iter(container.pid),
+        container: Some(container.id.clone()),
+        ..Log::default()
     }));
     log.last_lines = lines;
     log

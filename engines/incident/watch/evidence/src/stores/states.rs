@@ -7,10 +7,7 @@ use std::{
 
 use qd_catalog::{Catalog, Program, StateChange};
 use qd_core::Timestamp;
-use qd_host_model::{
-    stores::{LoggedStoreFault, StoreFault},
-    with_fields,
-};
+use qd_host_model::stores::{LoggedStoreFault, StoreFault};
 
 const MAX_LINE_CHARS: usize = 800;
 /// A failover that succeeds takes less time.
@@ -122,13 +119,12 @@ impl StoreStates {
             let signature = SIGNATURES.iter().find(|it| it.fault == *fault)?;
             let is_due = *fault != StoreFault::NoFailover || now.since(series.since) >= FAILOVER_TIME;
             let recent = series.times.iter().filter(|time| signature.is_recent(**time, now));
-            (is_due && recent.count() >= signature.count).then(|| {
-                with_fields!(LoggedStoreFault {
-                    fault: signature.fault,
-                    since: series.since,
-                    line: series.line.clone(),
-                    reason: series.reason.clone(),
-                })
+            (is_due && recent.count() >= signature.count).then(|| LoggedStoreFault {
+                fault: signature.fault,
+                since: series.since,
+                line: series.line.clone(),
+                reason: series.reason.clone(),
+                ..LoggedStoreFault::default()
             })
         })
     }

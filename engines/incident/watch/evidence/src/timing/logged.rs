@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::Timestamp;
-use qd_diagnosis::{build, timing::LoggedLatency};
+use qd_diagnosis::timing::LoggedLatency;
 use qd_host_model::evidence::ERROR_WINDOW;
 use qd_logs_entry::ScannedEntry;
 
@@ -153,11 +153,12 @@ impl LatencyTally {
                 .filter(|it| time.total >= MIN_NOTICEABLE.max(it.saturating_mul(MIN_SLOWDOWN)));
             Some((
                 route.times.len(),
-                build!(LoggedLatency {
+                LoggedLatency {
                     recent: time.total,
                     upstream: time.upstream,
-                    usual
-                }),
+                    usual,
+                    ..LoggedLatency::default()
+                },
             ))
         };
         let all = self.0.values().filter_map(describe);

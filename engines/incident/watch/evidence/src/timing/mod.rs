@@ -8,10 +8,7 @@ mod trigger;
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use qd_core::{Clock, RealClock};
-use qd_diagnosis::{
-    build,
-    timing::{Exchange, LONG_POLL_TIME, Reply, SLOW_TIME, Timings},
-};
+use qd_diagnosis::timing::{Exchange, LONG_POLL_TIME, Reply, SLOW_TIME, Timings};
 use qd_host_model::{Sample, SocketState};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -111,13 +108,14 @@ impl Session {
         exchanges.extend_from_slice(&self.ended);
         exchanges.sort_by_key(|it| it.start);
         let is_complete = self.tracer.as_ref().is_some_and(|it| !it.has_losses());
-        build!(Timings {
+        Timings {
             now,
             time: RealClock::new().now().wall,
             is_complete,
             is_representative: is_complete || self.poller.is_representative(sample),
             exchanges,
-        })
+            ..Timings::default()
+        }
     }
 }
 

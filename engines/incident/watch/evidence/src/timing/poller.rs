@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_diagnosis::{
-    Endpoint, build,
+    Endpoint,
     timing::{Exchange, Reply, Side},
 };
 use qd_host_model::{Protocol, Sample, Socket, SocketState};
@@ -61,7 +61,7 @@ fn awaited(it: &SocketActivity, ports: &HashSet<u16>, now: Duration) -> Option<E
     } else {
         (peer, local)
     };
-    Some(build!(Exchange {
+    Some(Exchange {
         side,
         endpoint: Endpoint::Tcp((server.ip().to_canonical(), server.port()).into(), None),
         is_udp,
@@ -70,7 +70,8 @@ fn awaited(it: &SocketActivity, ports: &HashSet<u16>, now: Duration) -> Option<E
         expects_reply: !is_udp && (received > 0 || it.since_received < age + Duration::from_secs(1)),
         start: now.saturating_sub(age),
         rtt: it.rtt,
-    }))
+        ..Exchange::default()
+    })
 }
 
 /// Returns the lifetime of a unix connection. `servers` has the paths by the inodes of their clients.
@@ -82,14 +83,15 @@ fn lifetime(it: &SocketActivity, servers: &HashMap<u64, &String>, now: Duration)
     let path = servers
         .get(&client)
         .filter(|_| it.socket.state != SocketState::Listen)?;
-    Some(build!(Exchange {
+    Some(Exchange {
         side,
         endpoint: Endpoint::Unix((*path).clone()),
         link: client as u32,
         expects_reply: true,
         is_lifetime: true,
         start: now,
-    }))
+        ..Exchange::default()
+    })
 }
 
 impl Poller {
@@ -206,19 +208,21 @@ mod tests {
     /// Returns a client's socket. The ages are those of the last received data, sent data and acknowledgement.
     fn client(bytes: [u64; 2], ages: [u64; 3]) -> SocketActivity {
         let [since_received, since_sent, since_ack] = ages.map(Duration::from_millis);
-        let socket = build!(Socket {
+        let socket = Socket {
             protocol: Protocol::Tcp,
             state: SocketState::Established,
             local: "192.0.2.1:40000".parse().ok(),
             peer: "192.0.2.2:5432".parse().ok(),
-        });
-        build!(SocketActivity {
+            ..Socket::default()
+        };
+        SocketActivity {
             socket,
             bytes,
             since_received,
             since_sent,
-            since_ack
-        })
+            since_ack,
+            ..SocketActivity::default()
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use aya::maps::{HashMap, MapData};
 use bytemuck::{Pod, Zeroable};
 use qd_diagnosis::{
-    Endpoint, build,
+    Endpoint,
     timing::{Exchange, Reply, Side},
 };
 use qd_inspect::ProcessDir;
@@ -86,7 +86,7 @@ impl RawExchange {
             _ => return None,
         };
         let replies = [Reply::Open, Reply::Answered, Reply::Streaming, Reply::Unanswered];
-        Some(build!(Exchange {
+        Some(Exchange {
             pid: key.pid,
             ppid: self.ppid,
             thread: key.tid,
@@ -104,7 +104,8 @@ impl RawExchange {
             rtt: (self.rtt_us > 0).then(|| Duration::from_micros(self.rtt_us.into())),
             retransmits: self.retransmits,
             is_window_closed: self.is_window_closed != 0,
-        }))
+            ..Exchange::default()
+        })
     }
 }
 

@@ -65,7 +65,6 @@ fn were_slow(late: &[Exchange], current: &[Exchange], now: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::build;
 
     use super::*;
 
@@ -73,13 +72,14 @@ mod tests {
 
     fn exchange(link: u32, side: Side, seconds: u64, reply: Reply) -> Exchange {
         let busy = Duration::from_secs(seconds);
-        build!(Exchange {
+        Exchange {
             link,
             side,
             reply,
             busy,
-            start: NOW.saturating_sub(busy)
-        })
+            start: NOW.saturating_sub(busy),
+            ..Exchange::default()
+        }
     }
 
     #[test]

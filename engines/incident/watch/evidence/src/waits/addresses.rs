@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_diagnosis::{Address, Detail, Entity, Fact};
-use qd_host_model::{Sample, evidence::Network, with_fields};
+use qd_host_model::{Sample, evidence::Network};
 use qd_inspect::ProcessDir;
 
 const READ_INTERVAL: Duration = Duration::from_secs(15);
@@ -62,11 +62,12 @@ fn address(ips: impl Iterator<Item = IpAddr>, namespace: Option<u64>) -> Address
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
     let ips = BTreeSet::from_iter(ips.filter(|ip| !ip.is_loopback() && !is_link_local(ip)));
-    with_fields!(Address {
+    Address {
         ips: ips.into_iter().collect(),
         namespace,
-        is_private: namespace.is_some()
-    })
+        is_private: namespace.is_some(),
+        ..Address::default()
+    }
 }
 
 /// Parses the local addresses in `net/fib_trie`.

@@ -10,7 +10,6 @@ use std::{
 use qd_host_model::{
     Sample, SocketState,
     evidence::{ErrorClass, Log, LogOrigin, Network, PathAccess, ProcessContext},
-    with_fields,
 };
 use qd_inspect::{ProcessDir, access::Obstacle, files::is_remote};
 
@@ -81,11 +80,10 @@ impl Contexts {
 
     fn context(&mut self, pid: u32) -> Option<&mut ProcessContext> {
         if self.known.len() < MAX_PROCESSES {
-            self.known.entry(pid).or_insert_with(|| {
-                with_fields!(ProcessContext {
-                    namespace: namespace_of(pid),
-                    has_terminal: ProcessDir::new(pid).has_terminal()
-                })
+            self.known.entry(pid).or_insert_with(|| ProcessContext {
+                namespace: namespace_of(pid),
+                has_terminal: ProcessDir::new(pid).has_terminal(),
+                ..ProcessContext::default()
             });
         }
         self.known.get_mut(&pid)
@@ -124,11 +122,12 @@ fn access(sample: &Sample, log: &Log, requested: &str) -> Option<PathAccess> {
         .max_by_key(|it| it.info.uid)
         .filter(|_| !is_remote(sample, requested))?;
     let obstacle = Obstacle::find(process, requested).filter(|obstacle| obstacle.component != Path::new("/"))?;
-    Some(with_fields!(PathAccess {
+    Some(PathAccess {
         requested: requested.to_owned(),
         path: obstacle.component.display().to_string(),
         mode: obstacle.permissions.mode,
         owner: obstacle.permissions.uid,
         user: obstacle.credentials.uid,
-    }))
+        ..PathAccess::default()
+    })
 }

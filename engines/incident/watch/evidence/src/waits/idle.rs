@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use qd_host_model::{Process, ProcessId, evidence::SessionState, with_fields};
+use qd_host_model::{Process, ProcessId, evidence::SessionState};
 use qd_inspect::ProcessDir;
 
 use crate::{files::descriptors, worker::Input};
@@ -70,13 +70,14 @@ impl IdleProcesses {
                 (idle.wait, idle.was_examined) = (Some(wait.unwrap_or(Wait::Other)), true);
             }
             match &idle.wait {
-                Some(Wait::Session(activity)) => sessions.push(with_fields!(SessionState {
+                Some(Wait::Session(activity)) => sessions.push(SessionState {
                     pid,
                     activity: activity.clone(),
                     is_waiting: activity.contains("waiting"),
                     is_idle_in_transaction: activity.starts_with("idle in transaction"),
                     duration,
-                })),
+                    ..SessionState::default()
+                }),
                 Some(Wait::Pipe(reader)) => pipes.push((pid, *reader)),
                 _ => {}
             }

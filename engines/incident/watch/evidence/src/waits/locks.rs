@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use qd_host_model::{
-    evidence::{ErrorClass, FileLock},
-    with_fields,
-};
+use qd_host_model::evidence::{ErrorClass, FileLock};
 use qd_inspect::{ProcessDir, kernel};
 
 use crate::{files::descriptors, worker::Input};
@@ -78,10 +75,11 @@ fn describe(input: &Input, (file, taker): &LockKey, waiters: &[u32]) -> FileLock
         .chain(waiters)
         .take(3)
         .find_map(|pid| find_open(*pid, file));
-    with_fields!(FileLock {
+    FileLock {
         path: open.map_or_else(|| format!("inode {file}"), |(_, path)| path),
-        holder
-    })
+        holder,
+        ..FileLock::default()
+    }
 }
 
 #[derive(Default)]

@@ -8,7 +8,7 @@ mod network;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use qd_host_model::{evidence::Waits, with_fields};
+use qd_host_model::evidence::Waits;
 
 use crate::worker::{Collector, Input};
 
@@ -29,13 +29,14 @@ impl Collector for WaitCollector {
         let networks = self.networks.collect(input);
         let (sessions, full_pipes) = self.idle.collect(input);
         let processes: BTreeMap<_, _> = self.contexts.collect(input, &networks);
-        Arc::new(with_fields!(Waits {
+        Arc::new(Waits {
             locks: self.locks.collect(input),
             addresses: self.addresses.collect(&input.sample, &networks),
             networks,
             sessions,
             full_pipes,
             processes,
-        }))
+            ..Waits::default()
+        })
     }
 }

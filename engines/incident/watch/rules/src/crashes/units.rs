@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Entity, EntityKind, Lifecycle, OutageKind, Purpose, RunResult, RunState, Text, text};
-use qd_host_model::{ProcessExit, Unit, details::UnitDetails, with_fields};
+use qd_host_model::{ProcessExit, Unit, details::UnitDetails};
 use qd_os::text::shell_quote;
 
 use super::{outcome, signal_name};
@@ -68,11 +68,12 @@ impl UnitFailures {
         if let Some(name) = exit.name.as_ref().filter(|_| exit_code.is_some()) {
             let run = LastRun {
                 time,
-                lifecycle: with_fields!(Lifecycle {
+                lifecycle: Lifecycle {
                     result: RunResult::Failure,
                     exit_code,
-                    last_run: exit.lifetime
-                }),
+                    last_run: exit.lifetime,
+                    ..Lifecycle::default()
+                },
                 reason: exit_code.map(lifecycle::status),
                 evidence: vec![format!("{name}[{}] {}.", exit.pid, outcome(exit))],
             };
@@ -112,7 +113,7 @@ impl UnitFailures {
     }
 
     fn lifecycle(&self, unit: &Unit, details: &UnitDetails, state: RunState) -> Lifecycle {
-        with_fields!(Lifecycle {
+        Lifecycle {
             purpose: details.purpose,
             state,
             result: match unit.result.as_deref() {
@@ -134,7 +135,8 @@ impl UnitFailures {
                 .map(|time| self.boot.after(time)),
             restarts: unit.restarts.unwrap_or(0).into(),
             restart_delay: details.restart_delay,
-        })
+            ..Lifecycle::default()
+        }
     }
 
     fn failed(&self, context: &Context<'_>, unit: &Unit, details: &UnitDetails) -> Option<Observation> {

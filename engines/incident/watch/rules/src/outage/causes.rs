@@ -11,7 +11,6 @@ use qd_diagnosis::{Basis, Call, CallFailure, Detail, Endpoint, Role, text};
 use qd_host_model::{
     Process,
     evidence::{ErrorClass, ErrorMessage, Log, ProcessContext},
-    with_fields,
 };
 
 use super::{
@@ -213,12 +212,13 @@ impl Search<'_> {
         server: Option<&Arc<Process>>,
         failure: CallFailure,
     ) {
-        let call = Detail::Calls(with_fields!(Call {
+        let call = Detail::Calls(Call {
             client: self.client.process_name_at(self.context, self.time),
             endpoint,
             server: server.map(|server| process_name(server)),
             failure: Some(failure),
-        }));
+            ..Call::default()
+        });
         if !found[self.effect].condition.evidence.contains(&call) {
             found[self.effect].condition.evidence.push(call);
         }

@@ -6,7 +6,6 @@ use qd_diagnosis::{Basis, Detail, ErrorSource, Quote, Role, RunResult, RunState,
 use qd_host_model::{
     Process,
     evidence::{ErrorMessage, ErrorPattern, Log, LogLine, LogOrigin},
-    with_fields,
 };
 
 use super::{LONG_QUOTE, causes::Search, gist, link, listeners::Listeners, quote, quote_error, symptoms::Client};
@@ -70,7 +69,7 @@ pub(super) fn covers(context: &Context<'_>, exit: &Observation, log: &Log, patte
 }
 
 pub(super) fn quoted(log: &Log, message: &ErrorMessage) -> Detail {
-    Detail::Quoted(with_fields!(Quote {
+    Detail::Quoted(Quote {
         source: match log.origin {
             LogOrigin::Nearby => ErrorSource::ProbableLog,
             LogOrigin::Calls => ErrorSource::Calls,
@@ -78,7 +77,8 @@ pub(super) fn quoted(log: &Log, message: &ErrorMessage) -> Detail {
         },
         place: quote(&log.label, LONG_QUOTE),
         message: quote_error(message),
-    }))
+        ..Quote::default()
+    })
 }
 
 /// Quotes the end of the log of a process that has ended.

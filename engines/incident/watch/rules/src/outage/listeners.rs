@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Call, Detail, Endpoint, Fact, Listener, ListenerState, ProcessName};
-use qd_host_model::{Process, Sample, Socket, SocketState, edges, with_fields};
+use qd_host_model::{Process, Sample, Socket, SocketState, edges};
 use qd_services::bound_endpoint;
 
 use crate::observation::{Context, process_name};
@@ -105,10 +105,11 @@ impl OpenListener {
                 || known.process.as_ref().map(|it| it.id) == socket.owner && now.since(since) > NAMING_TIME
         };
         known.filter(is_settled).unwrap_or_else(|| {
-            let listener = with_fields!(Listener {
+            let listener = Listener {
                 endpoint: bound_endpoint(socket),
                 process: process.map(|it| process_name(it)),
-            });
+                ..Listener::default()
+            };
             let entity = process.map(|it| context.service_entity(it)).unwrap_or_default();
             Self {
                 fact: Arc::new(Fact::new(entity, since, Detail::Listens(listener))),
@@ -205,11 +206,12 @@ impl Listeners {
             if let Some(known) = self.connections.get_mut(&key).filter(|it| it.server == server) {
                 known.seen = seen;
             } else if self.connections.len() < MAX_CONNECTIONS {
-                let call = with_fields!(Call {
+                let call = Call {
                     client: process_name(client),
                     endpoint: Endpoint::Tcp(address, None),
                     server: edge.server.map(|name| ProcessName::new(name, server)),
-                });
+                    ..Call::default()
+                };
                 let fact = Arc::new(Fact::new(context.service_entity(client), seen, Detail::Calls(call)));
                 self.connections.insert(key, Connection { fact, server, seen });
             }

@@ -7,7 +7,6 @@ use qd_host_model::{
     Sample,
     evidence::{ErrorClass, ErrorMessage, Log, LogOrigin},
     postmortem::{Postmortem, ServiceState},
-    with_fields,
 };
 
 use super::{
@@ -29,7 +28,6 @@ const MAX_REASON_CHARS: usize = 150;
 
 /// The explanation of a [`Postmortem`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExitExplanation {
     /// The redacted headline, evidence and advice.
     pub condition: Condition,
@@ -135,7 +133,7 @@ pub fn explain_exit(sample: &Sample, record: &Postmortem) -> ExitExplanation {
         _ if is_unit => &UNIT_FAILED,
         _ => &SERVICE_DOWN,
     };
-    let mut condition = with_fields!(Condition {
+    let mut condition = Condition {
         rule: rule.name.to_owned(),
         key: record.entity.name.clone(),
         severity: Severity::Error,
@@ -148,7 +146,8 @@ pub fn explain_exit(sample: &Sample, record: &Postmortem) -> ExitExplanation {
             .map(|it| quote(it, MAX_REASON_CHARS).into()),
         advice: Some(text!("Next: `{}`.", &record.command)),
         culprit: Some(ProcessName::new(record.entity.short_name(), None)),
-    });
+        ..Condition::default()
+    };
     condition
         .labels
         .extend(is_unit.then(|| (crate::conditions::UNIT_LABEL.to_owned(), record.entity.name.clone())));
@@ -285,18 +284,21 @@ mod tests {
         ];
         for (origin, text, expected) in cases {
             let line = |it: &str| {
-                let message = with_fields!(ErrorMessage {
-                    text: it[2..].to_owned()
-                });
-                with_fields!(LogLine {
+                let message = ErrorMessage {
+                    text: it[2..].to_owned(),
+                    ..ErrorMessage::default()
+                };
+                LogLine {
                     is_error: it.starts_with('E'),
-                    message
-                })
+                    message,
+                    ..LogLine::default()
+                }
             };
-            let log = with_fields!(Log {
+            let log = Log {
                 origin,
-                last_lines: text.split('|').map(line).collect()
-            });
+                last_lines: text.split('|').map(line).collect(),
+                ..Log::default()
+            };
             assert_eq!(last_words(&log).unwrap_or_default().0.text, expected);
         }
     }

@@ -108,11 +108,12 @@ mod tests {
 
     #[test]
     fn frames_lose_their_arguments_at_any_length() {
-        let error = qd_host_model::with_fields!(ErrorMessage {
+        let error = ErrorMessage {
             text: "PHP Fatal error: Uncaught PDOException: Connection refused in db.php:4 \
                    #0 db.php(4): PDO->__construct('mysql:host=127....', 'shop', 'plum') #1 a.php(9): pay(4711)"
                 .to_owned(),
-        });
+            ..ErrorMessage::default()
+        };
         let whole = quote(&error.text, usize::MAX);
         assert!(whole.ends_with("#0 db.php(4): PDO->__construct([redacted]) #1 a.php(9): pay([redacted])"));
         let shortened = (20..200).map(|length| quote(&error.text, length));

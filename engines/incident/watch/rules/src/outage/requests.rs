@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Call, Detail, Endpoint, Entity, Fact, Requests};
-use qd_host_model::{evidence::ERROR_WINDOW, with_fields};
+use qd_host_model::evidence::ERROR_WINDOW;
 
 use super::symptoms::{Client, Symptom};
 use crate::observation::Context;
@@ -66,10 +66,11 @@ impl RequestFacts {
             let proxy = Client::from_log(context, failure.log);
             let key = (proxy.entity(context, failure.log), endpoint.clone());
             let (_, seen) = self.relays.entry(key).or_insert_with_key(|(entity, _)| {
-                let call = with_fields!(Call {
+                let call = Call {
                     client: proxy.process_name(),
-                    endpoint: endpoint.clone()
-                });
+                    endpoint: endpoint.clone(),
+                    ..Call::default()
+                };
                 (Arc::new(Fact::new(entity.clone(), now, Detail::Calls(call))), now)
             });
             *seen = now;

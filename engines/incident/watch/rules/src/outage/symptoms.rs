@@ -14,7 +14,6 @@ use qd_diagnosis::{
 use qd_host_model::{
     Culprit, Process,
     evidence::{ERROR_WINDOW, ErrorClass, ErrorPattern, Log, LogOrigin, UpstreamReport},
-    with_fields,
 };
 
 use super::{
@@ -343,7 +342,7 @@ impl Failure<'_> {
         // Calls have no past, so the log stands in.
         let is_usual = |it: &Failure<'_>| it.class() == self.class() && it.pattern.usual_since.is_some();
         let (log, pattern) = (self.log, self.pattern);
-        Detail::Logged(with_fields!(LoggedErrors {
+        Detail::Logged(LoggedErrors {
             reporter: client.process_name_at(context, pattern.last),
             source: match log.origin {
                 LogOrigin::Calls => ErrorSource::Calls,
@@ -369,7 +368,8 @@ impl Failure<'_> {
             is_usual: is_usual(self) || is_call(log) && others.iter().any(is_usual),
             is_rejection: is_rejection(log, &pattern.example),
             is_conclusive: self.is_conclusive(),
-        }))
+            ..LoggedErrors::default()
+        })
     }
 }
 

@@ -6,7 +6,6 @@ use qd_diagnosis::Endpoint;
 use qd_host_model::{
     Unit,
     evidence::{ConfiguredAddresses, ErrorClass},
-    with_fields,
 };
 
 use crate::outages::{WEB, log, machine};
@@ -23,13 +22,14 @@ fn a_failed_unit_explains_only_its_own_port() {
             active_state: Some("failed".to_owned()),
             ..Unit::default()
         }]);
-        Arc::make_mut(&mut machine.evidence.inventory).configured = vec![Arc::new(with_fields!(ConfiguredAddresses {
+        Arc::make_mut(&mut machine.evidence.inventory).configured = vec![Arc::new(ConfiguredAddresses {
             unit: Some("api.service".to_owned()),
             listeners: vec![(
                 Endpoint::Tcp(address.parse().unwrap(), None),
-                "/etc/api.json".to_owned()
+                "/etc/api.json".to_owned(),
             )],
-        }))];
+            ..ConfiguredAddresses::default()
+        })];
         log(&mut machine, WEB, ErrorClass::Refused, "127.0.0.1:8080");
         machine.wait(1);
         assert_eq!(Vec::from_iter(machine.active().iter().map(|it| &it.rule)), rules);

@@ -7,7 +7,6 @@ use qd_diagnosis::{RunResult, RunState};
 use qd_host_model::{
     Container,
     evidence::{ErrorClass, ErrorMessage, ErrorPattern, Log, LogLine, LogOrigin},
-    with_fields,
 };
 
 use crate::machine::{Simulation, at};
@@ -30,7 +29,7 @@ fn project() -> Simulation {
             .entry(pid)
             .or_default()
             .namespace = Some(pid.into());
-        machine.evidence.containers.push(Arc::new(with_fields!(Container {
+        machine.evidence.containers.push(Arc::new(Container {
             id: id(pid),
             name: format!("shop-{service}-1"),
             client: "docker",
@@ -38,7 +37,8 @@ fn project() -> Simulation {
             project: Some("shop".to_owned()),
             service: Some(service.to_owned()),
             networks: vec!["shop".to_owned()],
-        })));
+            ..Container::default()
+        }));
         container(&mut machine, pid).lifecycle.state = RunState::Running;
     }
     machine
@@ -61,23 +61,26 @@ fn end(machine: &mut Simulation, pid: u32, state: RunState, code: i32) {
 }
 
 fn repeat(machine: &mut Simulation, pid: u32, class: ErrorClass, text: &str) {
-    let pattern = with_fields!(ErrorPattern {
-        example: with_fields!(ErrorMessage {
+    let pattern = ErrorPattern {
+        example: ErrorMessage {
             text: text.to_owned(),
-            class
-        }),
+            class,
+            ..ErrorMessage::default()
+        },
         level: Some(Severity::Error),
         count: 100,
         seconds: 30,
         share: 1.0,
         since: at(-30.0),
         last: at(0.0),
-    });
-    machine.evidence.logs.push(Arc::new(with_fields!(Log {
+        ..ErrorPattern::default()
+    };
+    machine.evidence.logs.push(Arc::new(Log {
         pids: vec![pid],
         container: Some(id(pid)),
-        patterns: vec![pattern]
-    })));
+        patterns: vec![pattern],
+        ..Log::default()
+    }));
 }
 
 #[test]
@@ -98,17 +101,20 @@ fn a_database_that_is_down_explains_the_whole_chain() {
         ] {
             let mut machine = project();
             end(&mut machine, DB, state, code);
-            let lines = ["wrong ownership", "[MY-010119] [Server] Aborting"].map(|text| {
-                with_fields!(LogLine {
-                    time: at(-31.0),
-                    is_error: true,
-                    message: with_fields!(ErrorMessage { text: text.to_owned() })
-                })
+            let lines = ["wrong ownership", "[MY-010119] [Server] Aborting"].map(|text| LogLine {
+                time: at(-31.0),
+                is_error: true,
+                message: ErrorMessage {
+                    text: text.to_owned(),
+                    ..ErrorMessage::default()
+                },
+                ..LogLine::default()
             });
-            machine.evidence.logs.push(Arc::new(with_fields!(Log {
+            machine.evidence.logs.push(Arc::new(Log {
                 container: Some(id(DB)),
-                last_lines: lines.into()
-            })));
+                last_lines: lines.into(),
+                ..Log::default()
+            }));
             repeat(&mut machine, API, ErrorClass::Lookup, error);
             repeat(&mut machine, PROXY, ErrorClass::Status(500), "status 500 for /");
             machine.wait(1);
@@ -283,10 +289,11 @@ fn a_proxys_successes_excuse_only_the_containers_behind_it() {
         repeat(&mut machine, DB, ErrorClass::Other, "unknown role");
         let mut requests = qd_diagnosis::Requests::default();
         (requests.succeeded, requests.last_success) = (1000, at(0.0));
-        machine.evidence.logs.push(Arc::new(with_fields!(Log {
+        machine.evidence.logs.push(Arc::new(Log {
             container: Some(id(PROXY)),
-            requests: Some(requests)
-        })));
+            requests: Some(requests),
+            ..Log::default()
+        }));
         machine.wait(1);
         assert_eq!(
             machine.active().iter().all(|it| it.severity == Severity::Info),

@@ -7,7 +7,6 @@ use qd_diagnosis::{Condition, Detail, Endpoint, Entity, EntityKind, Incident, Re
 use qd_host_model::{
     Change, ChangeKind, FindingEvent,
     evidence::{ConfiguredAddresses, ErrorClass, ErrorPattern},
-    with_fields,
 };
 
 use crate::{
@@ -36,12 +35,13 @@ fn current_errors<'a>(machine: &'a mut Simulation, class: ErrorClass, address: &
 }
 
 fn report_failing_requests(machine: &mut Simulation, is_failing: bool) {
-    let condition = with_fields!(Condition {
+    let condition = Condition {
         rule: "requests-failing".to_owned(),
         role: Role::Symptom,
         severity: Severity::Error,
         summary: text!("{subject} fails most of its requests"),
-    });
+        ..Condition::default()
+    };
     let reported = (Entity::new(EntityKind::Program, "web"), Arc::new(condition));
     machine.evidence.conditions = Vec::from_iter(is_failing.then_some(reported));
 }
@@ -81,11 +81,12 @@ fn a_severity_that_varies_does_not_end_a_problem() {
     let mut machine = machine();
     machine.run(60, |machine, second| {
         current_errors(machine, ErrorClass::Other, "");
-        Arc::make_mut(&mut machine.evidence.logs[0]).requests = Some(with_fields!(Requests {
+        Arc::make_mut(&mut machine.evidence.logs[0]).requests = Some(Requests {
             succeeded: 100,
             failed: if second % 20 < 10 { 3 } else { 1 },
             last_success: machine.sample.time,
-        }));
+            ..Requests::default()
+        });
     });
     assert_eq!(machine.active()[0].severity, Severity::Info);
     assert_eq!((machine.events.len(), incidents(&machine).len()), (1, 1));
@@ -219,14 +220,16 @@ fn a_chain_whose_sockets_and_log_writers_are_hidden_is_one_incident() {
     let socket = &mut Arc::make_mut(&mut machine.sample.sockets)[0];
     (socket.owner, socket.uid) = (None, Some(900));
     machine.info(SHOP).uid = Some(900);
-    let web = with_fields!(ConfiguredAddresses {
+    let web = ConfiguredAddresses {
         process: Some(Arc::new(machine.process(WEB).clone())),
         upstreams: vec![endpoint.clone()],
-    });
-    let shop = with_fields!(ConfiguredAddresses {
+        ..ConfiguredAddresses::default()
+    };
+    let shop = ConfiguredAddresses {
         process: Some(Arc::new(machine.process(SHOP).clone())),
         listeners: vec![(endpoint, "/etc/shop.ini".to_owned())],
-    });
+        ..ConfiguredAddresses::default()
+    };
     Arc::make_mut(&mut machine.evidence.inventory).configured = vec![Arc::new(web), Arc::new(shop)];
     log(&mut machine, SHOP, ErrorClass::Refused, "127.0.0.1:6380");
     let access = log(&mut machine, WEB, ErrorClass::Status(500), "");

@@ -8,7 +8,6 @@ use qd_host_model::{
     evidence::{
         Certificate, ErrorClass, ErrorMessage, ErrorPattern, FileLock, KernelError, Log, LogOrigin, Network, Waits,
     },
-    with_fields,
 };
 
 use crate::machine::{Simulation, at, secs};
@@ -37,12 +36,13 @@ pub(crate) fn listen(machine: &mut Simulation, pid: u32, address: &str) {
 
 pub(crate) fn log<'a>(machine: &'a mut Simulation, pid: u32, class: ErrorClass, address: &str) -> &'a mut Log {
     let text = "login with password=hunter2 failed\x1b[2J".to_owned();
-    let example = with_fields!(ErrorMessage {
+    let example = ErrorMessage {
         text,
         class,
-        address: address.parse().ok()
-    });
-    let pattern = with_fields!(ErrorPattern {
+        address: address.parse().ok(),
+        ..ErrorMessage::default()
+    };
+    let pattern = ErrorPattern {
         example,
         level: Some(Severity::Error),
         count: 100,
@@ -50,11 +50,13 @@ pub(crate) fn log<'a>(machine: &'a mut Simulation, pid: u32, class: ErrorClass, 
         share: 1.0,
         since: at(-30.0),
         last: machine.sample.time,
-    });
-    machine.evidence.logs.push(Arc::new(with_fields!(Log {
+        ..ErrorPattern::default()
+    };
+    machine.evidence.logs.push(Arc::new(Log {
         pids: vec![pid],
-        patterns: vec![pattern]
-    })));
+        patterns: vec![pattern],
+        ..Log::default()
+    }));
     Arc::make_mut(machine.evidence.logs.last_mut().unwrap())
 }
 
@@ -157,9 +159,10 @@ fn timeouts_and_unread_requests_lead_to_the_stopped_server() {
         receive_queue: 80,
         ..machine.sample.sockets[0].clone()
     };
-    waits(&mut machine).networks.push(with_fields!(Network {
-        stalled: vec![(request, secs(2.0)); 3]
-    }));
+    waits(&mut machine).networks.push(Network {
+        stalled: vec![(request, secs(2.0)); 3],
+        ..Network::default()
+    });
     log(&mut machine, WEB, ErrorClass::TimedOut, "127.0.0.1:8080");
     machine.wait(1);
     machine.expect("unresponsive-server", Some(SHOP));
@@ -218,13 +221,12 @@ fn services_that_fail_on_each_other_are_one_row() {
 
 #[test]
 fn a_chain_of_locks_blames_its_head_and_a_cycle_is_a_deadlock() {
-    let lock = |holder: u32, waiter| {
-        with_fields!(FileLock {
-            path: format!("/{holder}"),
-            holder: Some(holder),
-            waiters: vec![waiter],
-            duration: secs(5.0)
-        })
+    let lock = |holder: u32, waiter| FileLock {
+        path: format!("/{holder}"),
+        holder: Some(holder),
+        waiters: vec![waiter],
+        duration: secs(5.0),
+        ..FileLock::default()
     };
     for (waiter, rule, culprit) in [(300, "lock-wait", SHOP), (SHOP, "deadlock", WEB)] {
         let mut machine = machine();
@@ -238,11 +240,12 @@ fn a_chain_of_locks_blames_its_head_and_a_cycle_is_a_deadlock() {
 fn information_that_becomes_a_problem_begins_again() {
     let mut machine = machine();
     for waiters in [vec![WEB], vec![WEB, 300, 301]] {
-        waits(&mut machine).locks = vec![with_fields!(FileLock {
+        waits(&mut machine).locks = vec![FileLock {
             holder: Some(SHOP),
             waiters,
-            duration: secs(5.0)
-        })];
+            duration: secs(5.0),
+            ..FileLock::default()
+        }];
         machine.wait(1);
     }
     assert!(
@@ -300,11 +303,12 @@ fn the_warning_for_a_certificate_depends_on_its_lifetime() {
         (3.0, 6.0, None),
     ] {
         let (mut machine, not_before) = (machine(), at(0.0).before(secs(age * DAY)));
-        let certificate = with_fields!(Certificate {
+        let certificate = Certificate {
             pid: WEB,
             not_before,
-            not_after: not_before.after(secs(lifetime * DAY))
-        });
+            not_after: not_before.after(secs(lifetime * DAY)),
+            ..Certificate::default()
+        };
         Arc::make_mut(&mut machine.evidence.inventory)
             .certificates
             .push(certificate);
@@ -320,11 +324,12 @@ fn the_warning_for_a_certificate_depends_on_its_lifetime() {
 #[test]
 fn a_kernel_error_is_quoted_with_its_time() {
     let mut machine = machine();
-    let error = with_fields!(KernelError {
+    let error = KernelError {
         subject: "sdb".to_owned(),
         message: "I/O error".to_owned(),
-        since: at(-90.0)
-    });
+        since: at(-90.0),
+        ..KernelError::default()
+    };
     Arc::make_mut(&mut machine.evidence.inventory).kernel_errors.push(error);
     machine.wait(1);
     let finding = machine.expect("kernel-error", None);

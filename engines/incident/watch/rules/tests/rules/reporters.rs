@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use qd_core::Severity::{Error, Info, Warn};
 use qd_diagnosis::{Detail, Endpoint, Requests};
-use qd_host_model::{
-    evidence::{ErrorClass, ErrorMessage, ErrorPattern, Log, LogOrigin, UpstreamReport},
-    with_fields,
-};
+use qd_host_model::evidence::{ErrorClass, ErrorMessage, ErrorPattern, Log, LogOrigin, UpstreamReport};
 
 use crate::{
     machine::{Simulation, at},
@@ -15,17 +12,19 @@ use crate::{
 };
 
 fn serve(machine: &mut Simulation, pid: u32, failed: u64, last_success: f64) {
-    let requests = with_fields!(Requests {
+    let requests = Requests {
         succeeded: 200,
         failed,
-        last_success: at(last_success)
-    });
+        last_success: at(last_success),
+        ..Requests::default()
+    };
     let label = format!("site{}.log", machine.evidence.logs.len());
-    let log = with_fields!(Log {
+    let log = Log {
         label,
         pids: vec![pid],
-        requests: Some(requests)
-    });
+        requests: Some(requests),
+        ..Log::default()
+    };
     machine.evidence.logs.push(Arc::new(log));
 }
 

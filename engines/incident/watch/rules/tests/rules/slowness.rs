@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_diagnosis::{
-    Endpoint, build,
+    Endpoint,
     timing::{Exchange, Side, Timings},
 };
 
@@ -11,17 +11,16 @@ use crate::machine::{Simulation, secs};
 
 /// Returns a server that has answered four requests after `seconds` each, and `fast` others at once.
 fn server(seconds: f64, fast: u32, is_proxy: bool) -> Simulation {
-    let exchange = |thread, side, address: &str| {
-        build!(Exchange {
-            pid: 100,
-            thread,
-            side,
-            endpoint: Endpoint::Tcp(address.parse().unwrap(), None),
-            link: thread * 2 + u32::from(side == Side::Call),
-            end: secs(seconds),
-            count: 1,
-            busy: secs(seconds)
-        })
+    let exchange = |thread, side, address: &str| Exchange {
+        pid: 100,
+        thread,
+        side,
+        endpoint: Endpoint::Tcp(address.parse().unwrap(), None),
+        link: thread * 2 + u32::from(side == Side::Call),
+        end: secs(seconds),
+        count: 1,
+        busy: secs(seconds),
+        ..Exchange::default()
     };
     let mut exchanges = Vec::from_iter((1..=5).map(|id| exchange(id, Side::Serve, "127.0.0.1:80")));
     (exchanges[4].count, exchanges[4].busy) = (fast, secs(0.01));
@@ -33,11 +32,12 @@ fn server(seconds: f64, fast: u32, is_proxy: bool) -> Simulation {
     let mut machine = Simulation::new();
     machine.spawn(100, "shop", 600.0);
     machine.listen(100);
-    machine.evidence.timings = Arc::new(build!(Timings {
+    machine.evidence.timings = Arc::new(Timings {
         now: secs(seconds),
         is_representative: true,
-        exchanges
-    }));
+        exchanges,
+        ..Timings::default()
+    });
     machine.wait(4);
     machine
 }

@@ -8,7 +8,6 @@ use qd_host_model::{
     SocketState,
     evidence::ErrorClass,
     stores::{LoggedStoreFault, StoreFault},
-    with_fields,
 };
 
 use crate::{
@@ -27,10 +26,12 @@ fn full_etcds(is_one_cluster: bool) -> Simulation {
         machine.spawn(pid, "etcd", 500.0);
         listen(&mut machine, pid, &format!("127.0.0.1:2{pid}"));
         let (fault, since) = (StoreFault::NoSpace, at(-100.0));
-        machine
-            .evidence
-            .stores
-            .push(with_fields!(LoggedStoreFault { fault, pid, since }));
+        machine.evidence.stores.push(LoggedStoreFault {
+            fault,
+            pid,
+            since,
+            ..LoggedStoreFault::default()
+        });
     }
     if is_one_cluster {
         let sockets = Arc::make_mut(&mut machine.sample.sockets);
@@ -64,12 +65,13 @@ fn members_share_one_finding_that_explains_their_clients() {
 fn a_pane_replaces_only_the_finding_of_its_own_store() {
     for (address, count) in [("127.0.0.1:2902", 1), ("192.0.2.1:2902", 2)] {
         let mut machine = full_etcd();
-        let condition = with_fields!(Condition {
+        let condition = Condition {
             rule: "store-full".to_owned(),
             severity: Severity::Error,
             summary: text!("from the pane"),
             endpoint: Some(Endpoint::Tcp(address.parse().unwrap(), None)),
-        });
+            ..Condition::default()
+        };
         machine.evidence.conditions = vec![(Entity::new(EntityKind::Program, "etcd"), Arc::new(condition))];
         machine.wait(1);
         let is_shown = |machine: &Simulation| machine.active().iter().any(|it| it.summary.contains("from the pane"));
@@ -98,11 +100,12 @@ fn a_full_store_explains_only_the_errors_about_its_limit() {
     ] {
         let mut machine = machine();
         log(&mut machine, SHOP, ErrorClass::Other, "").patterns[0].example.text = error.to_owned();
-        let full = with_fields!(Condition {
+        let full = Condition {
             rule: "store-full".to_owned(),
             severity: Severity::Error,
             summary: text!("redis has reached maxmemory (OOM)"),
-        });
+            ..Condition::default()
+        };
         machine.evidence.conditions = vec![(Entity::new(EntityKind::Program, "redis"), Arc::new(full))];
         machine.wait(1);
         assert_eq!(machine.active().len(), count, "{error}");

@@ -58,9 +58,10 @@ fn limit(file: &str, value: f64, used: f64) -> KernelLimit {
 
 /// Returns the strength and headline of each suspect, for a server whose pool has two workers.
 fn verdict(seen: &Observation) -> String {
-    let service = qd_diagnosis::build!(Service {
-        entity: Entity::new(EntityKind::Unit, "shop.service")
-    });
+    let service = Service {
+        entity: Entity::new(EntityKind::Unit, "shop.service"),
+        ..Service::default()
+    };
     let limits = [Limit {
         kind: LimitKind::Workers,
         name: "workers",

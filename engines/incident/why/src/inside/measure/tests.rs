@@ -63,9 +63,10 @@ fn a_blocked_process_is_seen_with_the_holder_of_its_lock() {
     process.id.pid = child.id();
     let (scene, service) = (
         Scene::default(),
-        qd_diagnosis::build!(Service {
-            processes: vec![Arc::new(process)]
-        }),
+        Service {
+            processes: vec![Arc::new(process)],
+            ..Service::default()
+        },
     );
     let mut sampler = Sampler::new(&scene, &service);
     wait_until(|| {

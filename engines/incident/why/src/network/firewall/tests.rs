@@ -1,4 +1,3 @@
-use qd_diagnosis::build;
 use qd_inspect::routing::Link;
 
 use super::*;
@@ -15,10 +14,14 @@ fn firewall(tables: Vec<Table>) -> Firewall {
         } else {
             "eth0"
         };
-        Some(build!(Route {
+        Some(Route {
             is_local,
-            link: build!(Link { name: name.into() }),
-        }))
+            link: Link {
+                name: name.into(),
+                ..Link::default()
+            },
+            ..Route::default()
+        })
     };
     Firewall {
         tables,

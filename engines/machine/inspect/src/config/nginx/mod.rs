@@ -22,7 +22,6 @@ const MAX_PARSED_BYTES: usize = 64 << 20;
 
 /// A directive such as `listen 80;`, or the head of a block such as `location / {`. Its text is not redacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Directive {
     /// The first word.
     pub name: String,

@@ -28,7 +28,6 @@ const MAX_CONTAINER_LINES: u64 = 1000;
 
 /// The measurements of all logs of one service.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct LogActivity {
     /// The rate of each of the last ten minutes, the current one last. It is `None` where it is unknown.
     pub history: Vec<Option<Rate>>,

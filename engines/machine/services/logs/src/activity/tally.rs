@@ -18,7 +18,6 @@ const MAX_MESSAGE_BYTES: usize = 2000;
 
 /// The entries of one minute.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Rate {
     /// All entries.
     pub lines: f64,
@@ -40,7 +39,6 @@ impl Rate {
 
 /// An entry as one line.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct EntrySummary {
     /// Its time.
     pub time: Option<Timestamp>,

@@ -55,7 +55,6 @@ fn paths_after<'a>(text: &'a str, names: &'a str) -> impl Iterator<Item = &'a st
 
 /// The path of a log, with the files and the user that led to it.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct LogSetting {
     /// The path as the service knows it.
     pub path: String,
@@ -291,8 +290,6 @@ fn open_for(root: &str, path: &str, users: &BTreeSet<u32>) -> Option<File> {
 mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
-    use qd_host_model::with_fields;
-
     use super::*;
 
     #[test]
@@ -305,10 +302,11 @@ mod tests {
             for path in [dir.path(), &config] {
                 fs::set_permissions(path, fs::Permissions::from_mode(0o700)).unwrap();
             }
-            let launch = with_fields!(Launch {
+            let launch = Launch {
                 command: format!("/bin/a {root}/a.conf"),
                 directory: "/".to_owned(),
-            });
+                ..Launch::default()
+            };
             assert_eq!(launch_logs(&launch, &Sample::default()).len(), expected);
         }
     }
@@ -332,10 +330,11 @@ mod tests {
                 &["/error.log", "/console.log", "/logs/server.log"],
             ),
         ] {
-            let launch = with_fields!(Launch {
+            let launch = Launch {
                 command: command.replace("DIR", root),
                 directory: root.to_owned(),
-            });
+                ..Launch::default()
+            };
             let logs = launch_logs(&launch, &Sample::default());
             assert_eq!(
                 Vec::from_iter(logs.iter().filter_map(|it| it.path.strip_prefix(root))),

@@ -15,7 +15,6 @@ const MAX_WRITERS: usize = 16;
 
 /// A log file, and what is known about who writes it.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct LogFile {
     /// Its identity.
     pub id: FileId,

@@ -27,7 +27,6 @@ const MAX_LOOKUPS: usize = 256;
 
 /// A service, and the locations of its logs as a log pane takes them.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ServiceLogs {
     /// A unit, container or program.
     pub kind: EntityKind,

@@ -159,7 +159,7 @@ impl<'a> ServiceWriters<'a> {
 
 #[cfg(test)]
 mod tests {
-    use qd_diagnosis::{Entity, build};
+    use qd_diagnosis::Entity;
     use qd_host_model::Unit;
 
     use super::*;
@@ -208,10 +208,11 @@ mod tests {
             ],
             ..Sample::default()
         };
-        let service = build!(Service {
+        let service = Service {
             entity: Entity::new(EntityKind::Program, "dovecot"),
-            processes: vec![master]
-        });
+            processes: vec![master],
+            ..Service::default()
+        };
         let writers = ServiceWriters::new(&service, &sample);
         assert_eq!(
             writers.matches("dovecot\nlog\n").join(" "),

@@ -12,7 +12,6 @@ use serde_json::Value;
 ///
 /// Any program can send the fields that lack an underscore, so they are believed only from their rightful sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct JournalWriter {
     /// The unit that wrote it, or that systemd wrote it about.
     pub unit: Option<String>,

@@ -19,7 +19,6 @@ const DETECTION_BYTES: u64 = 4 << 10;
 
 /// The lines that one read has found.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Addition {
     /// Whole lines.
     pub text: Vec<u8>,

@@ -29,7 +29,6 @@ const UNDATED_BYTES: u64 = 4 << 10;
 
 /// The limits of a read.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Extent {
     /// A time in Unix seconds from which the log is known to be complete. A log without times has none.
     pub start: Option<i64>,

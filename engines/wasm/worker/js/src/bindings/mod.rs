@@ -29,7 +29,6 @@ use crate::{
 
 /// A property of `env`.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Binding {
     /// A string, such as a variable or a secret.
     Text(String),

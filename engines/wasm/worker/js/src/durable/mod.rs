@@ -21,7 +21,6 @@ use crate::{
 
 /// The Durable Object classes of a Worker.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct DurableConfig {
     /// The directory of the data, as for [`ObjectStore::try_lock`].
     pub dir: PathBuf,
@@ -33,7 +32,6 @@ pub struct DurableConfig {
 
 /// A class of Durable Objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DurableClass {
     /// The name of the export.
     pub name: String,

@@ -18,7 +18,6 @@ const DEFAULT_DATE: &str = "2026-08-04";
 
 /// The part of Node.js that a Worker can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NodeCompat {
     /// Nothing.
     Disabled,

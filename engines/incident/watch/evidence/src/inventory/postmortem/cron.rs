@@ -7,7 +7,6 @@ use qd_diagnosis::{Entity, EntityKind, text};
 use qd_host_model::{
     Sample, is_runtime,
     postmortem::{Postmortem, ServiceState},
-    with_fields,
 };
 use qd_inspect::config::words;
 use qd_os::text::shell_quote;
@@ -283,13 +282,14 @@ pub(super) fn examine(sample: &Sample, job: &Entity) -> Option<Postmortem> {
     })?;
     let has_daemon =
         sample.process_by_pid(1).is_none() || sample.processes.iter().any(|it| is_listed(&it.info.name, "cron crond"));
-    let launch = with_fields!(Launch {
+    let launch = Launch {
         name: job.name.clone(),
         command: format!("sh {line}"),
         directory: "/".to_owned(),
         unit_files: vec![file.path.clone()],
-    });
-    let mut found = with_fields!(Postmortem {
+        ..Launch::default()
+    };
+    let mut found = Postmortem {
         entity: job.clone(),
         reason: (file
             .fault(!is_missing(sample, "/usr/sbin/cron"))
@@ -298,7 +298,8 @@ pub(super) fn examine(sample: &Sample, job: &Entity) -> Option<Postmortem> {
         notes: vec![format!("The job is on line {number} of {}.", file.path)],
         logs: records::file_logs(sample, &launch, Timestamp(i64::MAX), sample.time),
         command: format!("cat -A {}", shell_quote(&file.path)),
-    });
+        ..Postmortem::default()
+    };
     (found.state, found.summary) = if found.reason.is_some() {
         (ServiceState::Failed, text!("The cron job {subject} cannot run"))
     } else if found

@@ -18,7 +18,6 @@ const MAX_FAILURE_AGE: Duration = Duration::from_secs(30 * 60);
 
 /// The reason to take a dead unit for the server of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServerClue {
     /// An earlier run logged that it listens there.
     Announced,

@@ -5,7 +5,6 @@ use qd_diagnosis::{Entity, EntityKind, text};
 use qd_host_model::{
     Sample,
     postmortem::{Postmortem, ServiceState},
-    with_fields,
 };
 use qd_os::text::shell_quote;
 use qd_service_logs::LogSetting;
@@ -61,10 +60,11 @@ pub(super) fn examine(sample: &Sample, program: &SupervisedProgram) -> Postmorte
     let launch = &program.launch;
     let supervisor = program.supervisor.as_str();
     let command = program.status_command();
-    let mut found = with_fields!(Postmortem {
+    let mut found = Postmortem {
         entity: Entity::new(EntityKind::Program, &launch.name),
-        command
-    });
+        command,
+        ..Postmortem::default()
+    };
     if !program.processes(sample).is_empty() {
         (found.state, found.summary) = (ServiceState::Healthy, text!("{subject} runs under {}", supervisor));
         return found;

@@ -7,7 +7,6 @@ use qd_core::{Severity, Timestamp};
 use qd_host_model::{
     Sample,
     evidence::{Log, LogLine, LogOrigin},
-    with_fields,
 };
 use qd_logs_entry::{ScannedEntry, Scanner};
 use qd_service_logs::{LogSetting, launch_logs, query_journal};
@@ -68,12 +67,13 @@ fn add_entry(entry: &ScannedEntry<'_>, writer: Option<&'static Program>, time: T
     let is_warning = parsed.level == Some(Severity::Warn);
     let mut add = |text: &str, is_error: bool| {
         let is_severe = is_failure(None, text.as_bytes()) || text.starts_with("Bad ") || text.starts_with("Wrong ");
-        lines.push(with_fields!(LogLine {
+        lines.push(LogLine {
             time,
             message: classify(text),
             is_error: is_error && !is_warning,
             is_severe_warning: is_warning && is_severe,
-        }));
+            ..LogLine::default()
+        });
     };
     let is_trace = text.contains("  File \"") || text.lines().any(|it| it.trim_start().starts_with("at "));
     if parsed.request.is_some() && !is_trace {
@@ -133,11 +133,12 @@ pub(super) fn last_words(label: &str, origin: LogOrigin, mut lines: Vec<LogLine>
         .take_while(|it| end.since(it.time) <= MAX_LEAD)
         .take(MAX_LINES)
         .count();
-    Some(Arc::new(with_fields!(Log {
+    Some(Arc::new(Log {
         label: label.to_owned(),
         origin,
-        last_lines: lines.split_off(lines.len() - count)
-    })))
+        last_lines: lines.split_off(lines.len() - count),
+        ..Log::default()
+    }))
 }
 
 /// Reads a service's files. Only those that were written since `start` are known to be about its end.

@@ -10,7 +10,6 @@ use qd_host_model::{
     Sample,
     evidence::{ErrorClass, LogOrigin},
     postmortem::{Postmortem, ServiceState},
-    with_fields,
 };
 use qd_os::text::shell_quote;
 use qd_services::settings::Launch;
@@ -361,12 +360,13 @@ pub(super) fn examine(sample: &Sample, name: &str, depth: usize) -> Option<Postm
             .any(|it| it.info.unit.as_deref() == Some(unit.name())),
     );
     let word = shell_quote(unit.name()).into_owned();
-    let mut found = with_fields!(Postmortem {
+    let mut found = Postmortem {
         entity: Entity::new(EntityKind::Unit, unit.name()),
         command: format!("journalctl -n 40 -u {word}"),
         state,
-        summary
-    });
+        summary,
+        ..Postmortem::default()
+    };
     if state == ServiceState::Healthy || unit.get("Result") == "service-start-limit-hit" {
         let triggered = unit.get("Triggers").split_whitespace().next().filter(|_| depth == 0);
         let triggered = triggered.and_then(|it| examine(sample, it, depth + 1));
@@ -504,9 +504,10 @@ mod tests {
     fn record(properties: &str, events: &str) -> UnitRecord {
         let properties = format!("{properties} LoadState=loaded ActiveState=failed Result=success").replace(' ', "\n");
         UnitRecord {
-            launch: with_fields!(Launch {
+            launch: Launch {
                 definition: properties.clone(),
-            }),
+                ..Launch::default()
+            },
             events: (0..)
                 .map(|it| second(5 * it))
                 .zip(events.split('|').map(str::to_owned))

@@ -7,7 +7,6 @@ use qd_host_model::{
     Sample,
     evidence::LogOrigin,
     postmortem::{Postmortem, ServiceState},
-    with_fields,
 };
 use qd_inspect::{
     ProcessDir,
@@ -166,7 +165,7 @@ pub fn logged_program(sample: &Sample, name: &str) -> Option<Entity> {
 pub(super) fn examine(sample: &Sample, program: &Entity) -> Option<Postmortem> {
     let path = &program.instance;
     let written = records::tail(sample, &LogSetting::nearby(path))?.1;
-    let mut found = with_fields!(Postmortem {
+    let mut found = Postmortem {
         entity: program.clone(),
         state: ServiceState::Stopped,
         summary: text!("{subject} is not running"),
@@ -175,7 +174,8 @@ pub(super) fn examine(sample: &Sample, program: &Entity) -> Option<Postmortem> {
         notes: vec![format!(
             "Inference: {path} is its log, by its name or the address that it announces. No supervisor was found."
         )],
-    });
+        ..Postmortem::default()
+    };
     // Standard error may have a file of its own.
     for path in candidates(sample)
         .iter()
