@@ -260,7 +260,7 @@ mod tests {
     fn what_is_wrong_is_named() {
         for (words, setting) in [
             ("above=1", "filter"),
-            ("filter=status:>abc", "filter"),
+            ("filter=exit:>abc", "filter"),
             ("filter=x above=many", "above"),
             ("filter=x above=NaN", "above"),
             ("filter=x above=5%", "of"),
