@@ -44,7 +44,7 @@ use qd_command::{
     Cli, DropIn, EarlyCommand, Failure,
     output::{self, print_stderr},
 };
-use qd_pane::{Fronts, RecordFields};
+use qd_pane::Fronts;
 
 pub use parser::{command, parse};
 pub use short_flags::resolve as resolve_short_flags;
@@ -86,7 +86,7 @@ pub fn config_file() -> PathBuf {
 /// Runs the command line of this process. The executable passes the version, so that a commit rebuilds no library.
 pub fn main(fronts: Fronts, version: &'static str) -> ExitCode {
     VERSION.get_or_init(|| version);
-    qd_bus::register_fields(fronts.extensions::<RecordFields>().map(|fields| fields.schema));
+    qd_bus::register_engines(fronts.extensions().copied());
     let args = Vec::from_iter(std::env::args_os());
     if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
         let treatment = match guard::check_drop_in(drop_in) {

@@ -29,13 +29,7 @@ macro_rules! extension {
     };
 }
 
-extension! {
-    /// The typed fields of an engine's records, for the filters of alerts, pipes and recordings.
-    RecordFields {
-        /// Returns them.
-        schema: fn() -> qd_core::Schema,
-    }
-}
+impl Extension for qd_bus::EngineDescription {}
 
 /// The panes and the command line of one engine.
 #[derive(Clone, Copy)]

@@ -31,7 +31,7 @@ pub mod view;
 pub mod workload_map;
 
 pub use copy::copied_message;
-pub use front::{Engine, Extension, Front, Fronts, RecordFields};
+pub use front::{Engine, Extension, Front, Fronts};
 pub use frozen::FrozenScreen;
 pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recording};
 pub use kind::{

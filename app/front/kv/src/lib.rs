@@ -13,15 +13,20 @@ mod redis;
 mod secrets;
 mod verdict;
 
+use qd_bus::EngineDescription;
 use qd_command::Commands;
-use qd_pane::{Front, RecordFields};
+use qd_core::inlet::InletKind;
+use qd_pane::Front;
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::KvCommands>(),
-        &RecordFields::new(qd_kv_view::schema),
+        &EngineDescription {
+            fields: qd_kv_view::schema,
+            inlet: InletKind::Keys,
+        },
         &client::STORE_CLIENT,
         &redis::WORKER,
         &local_etcd::WORKER,

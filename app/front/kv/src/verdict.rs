@@ -258,15 +258,17 @@ pub(crate) fn conditions(program: &str, address: &str, verdict: &Verdict) -> Vec
         problem.can_write != CanWrite::Unknown && problem.rule != "store-unknown" && problem.severity >= Severity::Warn
     };
     let convert = |problem: &Problem| {
-        let mut condition = Condition::default();
-        condition.rule = problem.rule.to_owned();
-        condition.key = format!("{program} {address} {}", problem.member).trim_end().to_owned();
-        condition.severity = problem.severity;
-        condition.is_down = problem.can_write == CanWrite::No;
-        condition.summary = match problem.can_write {
-            CanWrite::No => text!("{subject} at {} cannot write", address),
-            CanWrite::Partly => text!("{subject} at {} cannot write some keys", address),
-            _ => text!("{subject} at {} is degraded", address),
+        let mut condition = Condition {
+            rule: problem.rule.to_owned(),
+            key: format!("{program} {address} {}", problem.member).trim_end().to_owned(),
+            severity: problem.severity,
+            is_down: problem.can_write == CanWrite::No,
+            summary: match problem.can_write {
+                CanWrite::No => text!("{subject} at {} cannot write", address),
+                CanWrite::Partly => text!("{subject} at {} cannot write some keys", address),
+                _ => text!("{subject} at {} is degraded", address),
+            },
+            ..Condition::default()
         };
         // The summary has the address already.
         let predicate = problem

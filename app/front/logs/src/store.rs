@@ -111,7 +111,6 @@ impl StoreSource {
             Notice::Omission(text) => pipe.add_omission(text),
             Notice::Warning(text) => pipe.add_warning(text),
             Notice::Search(text) => pipe.add_note(&text),
-            _ => {}
         })
     }
 }

@@ -4,9 +4,10 @@ mod cli;
 mod pane;
 mod settings;
 
+use qd_bus::EngineDescription;
 use qd_command::Commands;
-use qd_core::Engine;
-use qd_pane::{Front, RecordFields};
+use qd_core::{Engine, inlet::InletKind};
+use qd_pane::Front;
 use qd_proxy::ProxyEngine;
 
 /// The front, for the list in the binary.
@@ -14,6 +15,9 @@ pub const FRONT: Front = Front::new(
     &[pane::KIND],
     &[
         &Commands::new::<cli::ProxyCommands>(),
-        &RecordFields::new(ProxyEngine::schema),
+        &EngineDescription {
+            fields: ProxyEngine::schema,
+            inlet: InletKind::Endpoints,
+        },
     ],
 );

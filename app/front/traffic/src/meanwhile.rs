@@ -153,8 +153,10 @@ mod tests {
 
     #[test]
     fn unseen_calls_are_not_reported_as_none() {
-        let mut meanwhile = Meanwhile::default();
-        meanwhile.gap = Some(CallGap::Sampled);
+        let meanwhile = Meanwhile {
+            gap: Some(CallGap::Sampled),
+            ..Meanwhile::default()
+        };
         assert_eq!(
             texts(&meanwhile)[1..],
             ["calls may be missing: the probe paused or lost events", ""]

@@ -228,12 +228,13 @@ mod tests {
     const UNKNOWN: Transition = Transition::Ended(Outcome::Unknown);
 
     fn outage(id: &str, keys: &str) -> Incident {
-        let mut incident = Incident::default();
-        incident.id = id.to_owned();
-        incident.keys = keys.split(' ').map(str::to_owned).collect();
-        incident.summary = format!("{keys} fails");
-        incident.is_outage = true;
-        incident
+        Incident {
+            id: id.to_owned(),
+            keys: keys.split(' ').map(str::to_owned).collect(),
+            summary: format!("{keys} fails"),
+            is_outage: true,
+            ..Incident::default()
+        }
     }
 
     fn ended(mut incident: Incident) -> Incident {

@@ -205,11 +205,12 @@ impl Records {
                 // Without a bundle, the past is read from the recording itself.
                 let bundle_path = bundle.as_ref().ok().map(|saved| saved.path.as_path());
                 let history = bundle_path.or(recording.as_ref().ok().map(|own| own.path.as_path()));
-                let mut request = WriteUpRequest::default();
-                request.recording = Some(reader.as_ref().map_err(String::as_str));
-                request.past = history.zip(past);
-                request.range = range;
-                request.bundle_start = bundle_path.map(|_| from);
+                let request = WriteUpRequest {
+                    recording: Some(reader.as_ref().map_err(String::as_str)),
+                    past: history.zip(past),
+                    range,
+                    bundle_start: bundle_path.map(|_| from),
+                };
                 Ok(match source.write_up {
                     Some(write_up) => write_up(&request, &rules)?,
                     None => (source.render)(request.past, &rules)?,

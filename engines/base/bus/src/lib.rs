@@ -4,7 +4,7 @@
 
 pub mod alert;
 mod discovery;
-mod fields;
+mod engines;
 pub mod pipe;
 mod source;
 
@@ -20,7 +20,7 @@ use qd_core::{
 use qd_recorder::Recorder;
 
 use crate::alert::Alert;
-pub use crate::fields::{register_fields, schema};
+pub use crate::engines::{EngineDescription, register_engines, schema};
 pub use crate::source::admits_source;
 
 /// Capacity of each reader's queue, in records.

@@ -21,6 +21,7 @@ use qd_core::{Fields as _, Filter, Overflow, Receiver, Record, TimeContext};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::task::AbortHandle;
 
+use crate::engines::has_inlet;
 use crate::{Bus, QUEUE_CAPACITY, RuleError, Settings, filter, invalid};
 
 /// The delay between delivery attempts.
@@ -86,7 +87,8 @@ impl Plan {
         if let Some(name) = unused.iter().find(|name| settings.contains_key(**name)) {
             return Err(invalid(name, "unsupported for this kind of pipe"));
         }
-        if settings.contains_key("prefix") && !cfg!(all(feature = "kv", feature = "proxy")) {
+        let can_discover = has_inlet(InletKind::Keys) && has_inlet(InletKind::Endpoints);
+        if settings.contains_key("prefix") && !can_discover {
             return Err(invalid(
                 "prefix",
                 "endpoint discovery needs a build with the `kv` and `proxy` features",
@@ -367,6 +369,9 @@ mod tests {
     use super::*;
 
     fn plan(words: &str, others: &[Pipe]) -> Result<Plan, RuleError> {
+        let fields = qd_core::Schema::records;
+        let engines = [InletKind::Keys, InletKind::Endpoints].map(|inlet| crate::EngineDescription { fields, inlet });
+        crate::register_engines(engines);
         let pairs = words
             .split(' ')
             .filter_map(|w| w.split_once('='))

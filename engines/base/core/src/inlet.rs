@@ -2,7 +2,7 @@
 
 use std::{any::Any, fmt, pin::Pin};
 
-use crate::{Receiver, Schema};
+use crate::Receiver;
 
 /// The result of an [`Inlet`] operation.
 pub type InletFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, InletError>> + Send + 'a>>;

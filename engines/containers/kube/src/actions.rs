@@ -360,8 +360,10 @@ async fn log_paths(
     let mut paths = Vec::new();
     for target in std::iter::once(first).chain(others) {
         let pods = pods_of(target, &target.read(client).await?)?;
-        let mut selector = LogSelector::default();
-        selector.namespace = Some(pods.scope.name().to_owned()).filter(|name| !name.is_empty());
+        let mut selector = LogSelector {
+            namespace: Some(pods.scope.name().to_owned()).filter(|name| !name.is_empty()),
+            ..LogSelector::default()
+        };
         (selector.labels, selector.node) = (pods.selector, pods.node);
         selector.all_containers = mode == LogMode::AllContainers;
         (selector.context, selector.kubeconfig) =

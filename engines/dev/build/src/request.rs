@@ -215,13 +215,15 @@ impl BuildRequest {
     }
 
     pub(crate) fn for_buck(&self, root: &Path) -> qd_build_buck::Request {
-        let mut request = qd_build_buck::Request::default();
-        request.directory = self
-            .directory
-            .strip_prefix(root)
-            .unwrap_or(Path::new(""))
-            .display()
-            .to_string();
+        let mut request = qd_build_buck::Request {
+            directory: self
+                .directory
+                .strip_prefix(root)
+                .unwrap_or(Path::new(""))
+                .display()
+                .to_string(),
+            ..qd_build_buck::Request::default()
+        };
         (request.root, request.env) = (root.to_owned(), self.env.iter().cloned().collect());
         (request.patterns, request.overrides) = (self.options.targets.clone(), self.options.overrides.clone());
         request.includes_tests = self.options.test;

@@ -33,8 +33,10 @@ fn project(script: &str) -> (tempfile::TempDir, BuildRequest, Builder) {
         );
         write(root, &format!("p/{name}/build.sh"), script);
     }
-    let mut options = BuildOptions::default();
-    options.watch = true;
+    let options = BuildOptions {
+        watch: true,
+        ..BuildOptions::default()
+    };
     let mut request = BuildRequest::new(options, root.canonicalize().unwrap());
     request.env = vec![("PATH".into(), format!("{}/bin:/usr/bin:/bin", root.display()).into())];
     (directory, request, Builder::new(Box::new(|_| {})))

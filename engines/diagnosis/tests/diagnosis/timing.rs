@@ -61,7 +61,6 @@ fn behind_proxy(mut exchanges: Vec<Exchange>) -> String {
             LocalServer {
                 service,
                 backlog: (pid == 2).into(),
-                ..LocalServer::default()
             },
         );
     }

@@ -179,7 +179,6 @@ impl FactDecoder {
                 start: stored.start,
                 end: stored.end,
                 facts,
-                ..Window::default()
             });
         }
         (self.previous, self.next_sequence) = (all_facts(&windows), entry.sequence.checked_add(1));

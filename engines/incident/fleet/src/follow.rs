@@ -116,8 +116,10 @@ mod tests {
         let (mut state, (results, mut messages)) = (QueryState::default(), tokio::sync::mpsc::channel(32));
         // A dot is a checkpoint, and a bar a lost connection.
         for step in ".aab|a|aabac.a".chars() {
-            let mut entry = LogEntry::default();
-            entry.text = step.to_string();
+            let entry = LogEntry {
+                text: step.to_string(),
+                ..LogEntry::default()
+            };
             match step {
                 '|' => state.disconnect(),
                 '.' => assert!(state.deliver(Message::Checkpoint(Box::default()), &results).await),

@@ -80,8 +80,10 @@ fn parse_vitals(text: &str, last_cpu: &mut Option<(u64, u64)>) -> Status {
                 .map_while(|word| word.parse::<u64>().ok()),
         )
     };
-    let mut status = Status::default();
-    status.hostname = rest("name ").next().unwrap_or_default().to_owned();
+    let mut status = Status {
+        hostname: rest("name ").next().unwrap_or_default().to_owned(),
+        ..Status::default()
+    };
     if let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = numbers("cpu ")[..] {
         let busy = [user, nice, system, irq, softirq, steal]
             .into_iter()

@@ -204,7 +204,6 @@ pub fn serve_root_request(request: HostRequest, channel: &Channel) -> io::Result
             channel.respond(Ok(()))
         }
         HostRequest::Secrets => qd_root::secrets::serve(channel, crate::read_all_service_secrets),
-        _ => Err(io::ErrorKind::Unsupported.into()),
     }
 }
 

@@ -102,7 +102,6 @@ pub(crate) fn hop_facts(scene: &Scene, path: &Path, times: &HopTimes<'_>, now: T
             is_serving: position == 0 && times.is_serving,
             is_checked: times.is_complete && hop.is_running(),
             conditions: conditions(scene, path, hop, position == 0),
-            ..qd_diagnosis::Hop::default()
         };
         Fact::new(hop.entity(), now, Detail::Hop(stated))
     };

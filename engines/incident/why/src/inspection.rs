@@ -249,12 +249,11 @@ pub(crate) mod testing {
             symptom.status = Some(status);
             symptom
         });
-        let entry = |text: &&str| {
-            let mut entry = LogEntry::default();
-            entry.message = qd_catalog::Catalog::current().read_entry(None, None, text).message;
-            entry.is_error = true;
-            entry.time = Some(Timestamp(0));
-            entry
+        let entry = |text: &&str| LogEntry {
+            message: qd_catalog::Catalog::current().read_entry(None, None, text).message,
+            is_error: true,
+            time: Some(Timestamp(0)),
+            ..LogEntry::default()
         };
         let mut inspection = Inspection {
             symptom,

@@ -182,10 +182,12 @@ impl Sample {
             .take(MAX_GROUPS)
         {
             let consumers = rows(&connection.call(Request::new("XINFO CONSUMERS").arg(key).arg(fields.text("name"))));
-            let mut group = StreamGroup::default();
-            group.stream = String::from_utf8_lossy(key).into();
-            group.least_idle = consumers.iter().filter_map(|consumer| consumer.number("idle")).min();
-            group.last = fields;
+            let group = StreamGroup {
+                stream: String::from_utf8_lossy(key).into(),
+                least_idle: consumers.iter().filter_map(|consumer| consumer.number("idle")).min(),
+                last: fields,
+                ..StreamGroup::default()
+            };
             groups.push(group);
         }
         Ok(groups)

@@ -86,10 +86,12 @@ impl SlowCommand {
     /// Returns it without its arguments, for the rules. The new name of a renamed command is a secret, and the
     /// statistics in `info` have only the original.
     pub(crate) fn into_entry(self, info: &Fields) -> SlowEntry {
-        let mut entry = SlowEntry::default();
-        entry.time = self.time;
-        entry.duration = Duration::from_micros(self.microseconds);
-        entry.command = self.words.into_iter().next().unwrap_or_default();
+        let mut entry = SlowEntry {
+            time: self.time,
+            duration: Duration::from_micros(self.microseconds),
+            command: self.words.into_iter().next().unwrap_or_default(),
+            ..SlowEntry::default()
+        };
         let is_same = |name: &str| {
             name.split('|')
                 .next()

@@ -284,12 +284,14 @@ impl Sample {
     /// Returns the replies that the rules for one server read.
     pub(crate) fn to_observation(&self) -> Observation {
         let ping_error = self.ping.as_ref().and_then(|ping| ping.as_ref().err()?.code());
-        let mut observation = Observation::default();
-        observation.info = self.info.clone();
-        observation.ping_error = ping_error.map(str::to_owned);
-        observation.client_lists = self.client_lists.clone();
-        observation.slow_log = self.slow_log.clone().unwrap_or_default();
-        observation.slow_log_window = SLOW_LOG_WINDOW;
+        let mut observation = Observation {
+            info: self.info.clone(),
+            ping_error: ping_error.map(str::to_owned),
+            client_lists: self.client_lists.clone(),
+            slow_log: self.slow_log.clone().unwrap_or_default(),
+            slow_log_window: SLOW_LOG_WINDOW,
+            ..Observation::default()
+        };
         if let Some((first, latest)) = self.history.span() {
             let since_first = |code: &String| {
                 let [before, now] = [first, latest].map(|snapshot| snapshot.own_counts.number(code).unwrap_or(0));

@@ -166,8 +166,10 @@ impl Probe {
         };
         let mut stores = within(client.stores()).await?;
         stores.sort_by_key(|s| s.id);
-        let mut observations = Observations::default();
-        observations.is_own_store = stores.iter().any(is_own);
+        let mut observations = Observations {
+            is_own_store: stores.iter().any(is_own),
+            ..Observations::default()
+        };
         let needs_details =
             is_due(self.details_due) || stores.iter().any(|store| !self.details.contains_key(&store.id));
         if needs_details {

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_core::{
-    Schema,
-    inlet::{Inlet, InletError, InletFuture, InletKind, KeyPage, KeyWatch},
-};
+use qd_core::inlet::{Inlet, InletError, InletFuture, InletKind, KeyPage, KeyWatch};
 
 use crate::{Answer, Cluster, Command, Expect, Keyspace, List, Row};
 

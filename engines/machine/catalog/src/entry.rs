@@ -107,7 +107,6 @@ impl Catalog {
             exception_group: exception.map(|found| found.group().into()),
             is_client_fault,
             text,
-            ..ErrorMessage::default()
         };
         match proxies::upstream(entry).unwrap_or_default() {
             upstream if relayed.is_some() => {

@@ -259,8 +259,10 @@ impl DescriptorIndex {
             let (_, top) = writers
                 .clone()
                 .max_by_key(|(_, writer)| writer.rate.map(|rate| rate as u64))?;
-            let mut file = GrowingFile::default();
-            file.rate = top.rate.filter(|rate| *rate >= 1.0)?;
+            let mut file = GrowingFile {
+                rate: top.rate.filter(|rate| *rate >= 1.0)?,
+                ..GrowingFile::default()
+            };
             (file.path, file.size) = (top.path.clone(), top.size);
             file.writers = writers
                 .filter(|(_, it)| it.path == top.path)

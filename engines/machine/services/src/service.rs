@@ -34,11 +34,11 @@ pub struct Service {
     /// Its most direct part in a current problem.
     pub problem: Option<Step>,
     /// The aliases of its unit.
-    pub(crate) declared_names: Vec<String>,
+    pub declared_names: Vec<String>,
     /// Its name in a supervisor, if that has been read.
-    pub(crate) supervised_name: Option<String>,
+    pub supervised_name: Option<String>,
     /// Whether it is only installed or has ended normally, so that a service of the same name that runs comes first.
-    pub(crate) is_unused: bool,
+    pub is_unused: bool,
 }
 
 /// The other end of a service's calls.

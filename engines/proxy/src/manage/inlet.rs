@@ -1,7 +1,7 @@
 //! The proxy as the target of service discovery.
 
 use qd_core::{
-    Engine, EngineHandle, Schema,
+    EngineHandle,
     inlet::{EndpointUpdate, Inlet, InletError, InletFuture, InletKind, KeyPage},
 };
 

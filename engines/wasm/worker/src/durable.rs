@@ -170,8 +170,10 @@ impl Objects {
     }
 
     pub(crate) fn config(&self, state_dir: &Path) -> DurableConfig {
-        let mut config = DurableConfig::default();
-        config.dir = ObjectStore::directory(state_dir, &self.worker);
+        let mut config = DurableConfig {
+            dir: ObjectStore::directory(state_dir, &self.worker),
+            ..DurableConfig::default()
+        };
         (config.worker, config.classes) = (self.worker.clone(), self.classes.clone());
         config
     }

@@ -148,8 +148,10 @@ fn grep_filter(regex: &str) -> String {
 }
 
 fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
-    let mut query = LogQuery::default();
-    query.paths = args.hosts.take_paths(args.path.clone())?;
+    let mut query = LogQuery {
+        paths: args.hosts.take_paths(args.path.clone())?,
+        ..LogQuery::default()
+    };
     let services = args
         .service
         .iter()

@@ -96,8 +96,10 @@ fn search(
 }
 
 pub(super) fn run(mut args: SearchArgs) -> Result<(), Failure> {
-    let mut query = SearchRequest::default();
-    query.paths = args.hosts.take_paths(args.path.clone())?;
+    let mut query = SearchRequest {
+        paths: args.hosts.take_paths(args.path.clone())?,
+        ..SearchRequest::default()
+    };
     query
         .paths
         .extend(query.paths.is_empty().then(|| DEFAULT_PATH.to_owned()));

@@ -132,11 +132,13 @@ fn paths(spec: &PaneSpec, key: &str) -> Vec<PathBuf> {
 }
 
 fn selection(spec: &PaneSpec) -> Selection {
-    let mut selection = Selection::default();
-    selection.patterns = lines(spec, "hosts")
-        .flat_map(str::split_whitespace)
-        .map(str::to_owned)
-        .collect();
+    let mut selection = Selection {
+        patterns: lines(spec, "hosts")
+            .flat_map(str::split_whitespace)
+            .map(str::to_owned)
+            .collect(),
+        ..Selection::default()
+    };
     (selection.files, selection.inventories) = (paths(spec, "file"), paths(spec, "inventory"));
     selection.user = option(spec, "user").map(str::to_owned);
     selection.ansible = Some(ansible_context(spec));

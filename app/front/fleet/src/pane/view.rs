@@ -84,16 +84,17 @@ impl FleetView {
         if tab < LOGS || count == 0 {
             return Ok(());
         }
-        let mut request = LogRequest::default();
-        request.hosts = self.log_hosts.clone().unwrap_or_else(|| (0..count).collect());
-        request.query = self.query(
-            &self.log_filter,
-            if tab == LOGS {
-                LogOutput::Entries
-            } else {
-                LogOutput::Patterns
-            },
-        );
+        let request = LogRequest {
+            hosts: self.log_hosts.clone().unwrap_or_else(|| (0..count).collect()),
+            query: self.query(
+                &self.log_filter,
+                if tab == LOGS {
+                    LogOutput::Entries
+                } else {
+                    LogOutput::Patterns
+                },
+            ),
+        };
         let request = Some(request);
         if self.requests[tab - LOGS] != request {
             self.requests[tab - LOGS].clone_from(&request);

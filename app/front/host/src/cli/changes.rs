@@ -71,10 +71,12 @@ fn diff_text(found: &ChangeDiff) -> String {
 
 /// Samples this machine for `duration`, and collects the changes of the last `period`.
 pub(super) fn observe(period: Duration, duration: Duration) -> Examination {
-    let mut config = ChangeConfig::default();
-    // The period moves on while the machine is sampled.
-    config.period = period.saturating_add(duration).saturating_add(DETECTION_TIME);
-    config.limit = MAX_CHANGES;
+    let config = ChangeConfig {
+        // The period moves on while the machine is sampled.
+        period: period.saturating_add(duration).saturating_add(DETECTION_TIME),
+        limit: MAX_CHANGES,
+        ..ChangeConfig::default()
+    };
     sampling::observe_changes(duration, config)
 }
 

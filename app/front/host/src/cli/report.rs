@@ -34,18 +34,19 @@ fn write_up_in_server(request: &WriteUpRequest<'_>, rules: &Redaction) -> Result
     let host = examine_in_server(request.past)?;
     // An outage goes on after the time cursor, and so do its changes.
     let latest = qd_watch::feed::latest();
-    let mut sources = Sources::default();
-    sources.recording = request.recording;
-    sources.present = host
-        .facts
-        .window()
-        .filter(|_| request.past.is_none())
-        .map(|window| &**window);
-    sources.changes = latest.as_ref().map_or(&*host.changes, |latest| &*latest.changes);
-    sources.now = filter::now().at;
-    sources.since = request.range.map(|(from, _)| from);
-    sources.cursor = request.range.map(|(_, to)| to).or(request.past.map(|(_, at)| at));
-    sources.bundle_start = request.bundle_start;
+    let sources = Sources {
+        recording: request.recording,
+        present: host
+            .facts
+            .window()
+            .filter(|_| request.past.is_none())
+            .map(|window| &**window),
+        changes: latest.as_ref().map_or(&*host.changes, |latest| &*latest.changes),
+        now: filter::now().at,
+        since: request.range.map(|(from, _)| from),
+        cursor: request.range.map(|(_, to)| to).or(request.past.map(|(_, at)| at)),
+        bundle_start: request.bundle_start,
+    };
     Ok(write_up(&sources, &render(&host, rules), rules.redactor()))
 }
 
@@ -67,10 +68,12 @@ fn write_up_in_command(args: &ReportArgs, outer: &HostArgs, rules: &Redaction) -
     // A file of facts is no recording.
     let reader = path.and_then(|path| Reader::open(&path).ok());
     let time = host.state.sample.time;
-    let mut sources = Sources::default();
-    sources.recording = reader.as_ref().map(Ok);
-    sources.changes = &host.changes;
-    sources.now = time;
+    let mut sources = Sources {
+        recording: reader.as_ref().map(Ok),
+        changes: &host.changes,
+        now: time,
+        ..Sources::default()
+    };
     match reader.as_ref().filter(|_| args.at.is_some()) {
         Some(reader) => {
             let end = qd_facts::last_time(reader, HOST_STREAM).map_err(Failure::failed)?;
@@ -140,7 +143,6 @@ fn post_mortem(time: &TimeArgs) -> Result<PostMortem, Failure> {
             .cloned()
             .collect(),
         gaps: answer.gaps,
-        ..PostMortem::default()
     })
 }
 

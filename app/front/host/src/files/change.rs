@@ -32,12 +32,14 @@ impl ChangeDiff {
     /// Reads the file, which blocks. Fails with the reason why there is no diff.
     pub(crate) fn read(change: &Change, stored: &StoredHistory, redactor: &Redactor) -> Result<Self, String> {
         let is_exact = stored.has_version_at(change.time);
-        let mut lookup = Lookup::default();
-        lookup.at = Some(if is_exact {
-            change.time
-        } else {
-            change.time.after(TIME_TOLERANCE)
-        });
+        let lookup = Lookup {
+            at: Some(if is_exact {
+                change.time
+            } else {
+                change.time.after(TIME_TOLERANCE)
+            }),
+            ..Lookup::default()
+        };
         let history = FileHistory::read(&change.subject, stored, lookup);
         let version = history.version.map_err(|error| error.to_string())?;
         let earlier = history.earlier.first().ok_or("no earlier version is known")?;

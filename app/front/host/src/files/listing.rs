@@ -83,9 +83,10 @@ impl Listing {
         let mut total = 0;
         let mut files = Vec::new();
         for (index, path) in paths.into_iter().enumerate() {
-            let mut lookup = Lookup::default();
-            lookup.at = request.at;
-            lookup.skips_git = index >= MAX_GIT_LOOKUPS;
+            let lookup = Lookup {
+                at: request.at,
+                skips_git: index >= MAX_GIT_LOOKUPS,
+            };
             let mut history = FileHistory::read(&path, &watch.history(&path), lookup);
             total += history.version.as_ref().map_or(0, |version| version.bytes.len());
             if total > MAX_LISTING_BYTES {

@@ -163,8 +163,10 @@ impl MapView {
     }
 
     fn show_message(&mut self, text: String) {
-        let mut graph = Graph::default();
-        graph.headline = Some(Headline::new(Health::Unknown, text));
+        let graph = Graph {
+            headline: Some(Headline::new(Health::Unknown, text)),
+            ..Graph::default()
+        };
         self.map.set_graph(graph);
     }
 

@@ -210,16 +210,10 @@ impl Lookup {
                 Ok(Event::Noted(text)) => Check::from_observation(CheckStatus::Neutral, &text),
                 Ok(Event::Sent(peer, count)) => {
                     let kind = SentKind::Request;
-                    sent.push(Sent {
-                        kind,
-                        peer,
-                        count,
-                        ..Sent::default()
-                    });
+                    sent.push(Sent { kind, peer, count });
                     continue;
                 }
                 Ok(Event::Finished(reading)) => return Some(*reading),
-                Ok(_) => continue,
                 Err(_) => {
                     return Some(Reading::Unreadable(
                         "the process that reads it did not finish".to_owned(),

@@ -115,7 +115,6 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         context: text("context"),
         cluster_id: text("cluster"),
         namespace: text("namespace"),
-        ..Selection::default()
     };
     let view = WhyView {
         question,

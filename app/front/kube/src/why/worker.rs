@@ -146,7 +146,6 @@ impl Reader {
             has_proxy: has_proxy(&trace.entry) && !trace.has_stopped_controller,
             window: trace.window,
             gaps: trace.gaps,
-            ..ClusterPath::default()
         })
     }
 
@@ -233,7 +232,6 @@ fn parse_subject(subject: &Subject) -> Result<path::Subject, Reading> {
             Some(path) => path::Subject::from_url(host, *port, path),
             None => path::Subject::from_address(host, *port),
         }),
-        _ => None,
     };
     let expected = "invalid target: expected the KIND/NAME of a workload, pod, Service, Ingress or HTTPRoute; \
                     a URL must start with http:// or https://";

@@ -312,8 +312,10 @@ mod tests {
     #[test]
     fn binary_keys_stay_exact_and_distinct() {
         let [first, second] = [b"a\xfe", b"a\xff"].map(|key| {
-            let mut info = KeyInfo::default();
-            info.key = key.into();
+            let info = KeyInfo {
+                key: key.into(),
+                ..KeyInfo::default()
+            };
             row(KEYS, key_row(&info))
         });
         assert_ne!(first.key, second.key);

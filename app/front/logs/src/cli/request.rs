@@ -31,9 +31,11 @@ pub(crate) struct RequestArgs {
 }
 
 pub(crate) fn run(cli: &Cli, args: &RequestArgs) -> Result<(), Failure> {
-    let mut selection = Selection::default();
-    selection.limit = args.input.result_limit(0)?;
-    selection.needs_numbers = args.json;
+    let selection = Selection {
+        limit: args.input.result_limit(0)?,
+        needs_numbers: args.json,
+        ..Selection::default()
+    };
     let query = StoreQuery {
         word: Some(args.id.clone()),
         ..Pushdown::RangeAndTerms.into()

@@ -35,8 +35,10 @@ pub(crate) const KIND: PaneKind = {
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Send>, Refused> {
     let missing = || Refused("a plugin pane needs the option `location`, such as file:plugin.wasm".to_owned());
-    let mut config = PluginConfig::default();
-    config.location = option(spec, LOCATION).ok_or_else(missing)?.to_owned();
+    let mut config = PluginConfig {
+        location: option(spec, LOCATION).ok_or_else(missing)?.to_owned(),
+        ..PluginConfig::default()
+    };
     config.configuration.clone_from(&spec.args);
     config.configuration.remove(LOCATION);
     let paths = qd_config::Paths::resolve(&|name| std::env::var(name).ok());

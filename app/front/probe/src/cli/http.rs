@@ -59,8 +59,10 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
         require(&Capability::TRACING).map_err(load_failure)?;
         target.pid = Some(listener_of(port).map_err(load_failure)?);
     }
-    let mut config = TrafficConfig::default();
-    config.has_tls = args.tls;
+    let config = TrafficConfig {
+        has_tls: args.tls,
+        ..TrafficConfig::default()
+    };
     let mut probe = TrafficProbe::start(&target, config).map_err(load_failure)?;
     let output = &common.output;
     let is_script =

@@ -39,11 +39,13 @@ fn measurement(service: &ServiceStatus) -> Option<(Entity, Measurement)> {
         .shapes
         .iter()
         .filter_map(|shape| shape.server.as_ref()?.parse().ok());
-    let mut measurement = Measurement::default();
-    measurement.source = service.source?.as_str();
-    measurement.rate = metrics.rate;
-    measurement.error_share = metrics.error_percent.map(|percent| percent / 100.0);
-    measurement.latency = metrics.p95;
+    let mut measurement = Measurement {
+        source: service.source?.as_str(),
+        rate: metrics.rate,
+        error_share: metrics.error_percent.map(|percent| percent / 100.0),
+        latency: metrics.p95,
+        ..Measurement::default()
+    };
     measurement.rate_history.clone_from(&service.rate_history);
     measurement.error_history.clone_from(&service.error_history);
     measurement.upstreams = servers.collect();
@@ -93,7 +95,6 @@ impl Feed {
                             stores[usize::from(origin.request.is_outgoing)].add_observed(flow, Arc::new(origin));
                         }
                     }
-                    _ => {}
                 }
                 true
             });

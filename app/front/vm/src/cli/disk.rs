@@ -29,7 +29,6 @@ fn with_preparer(
             show_progress("");
             print_stderr(&escape_line(&text));
         }
-        _ => {}
     };
     let dir = session::paths().state_dir.join("vm");
     let result = work(&DiskPreparer::new(

@@ -12,7 +12,7 @@ use qd_vm_host::{
     api::{self, Api, Paths},
     linux,
     model::{Action, Fault, extras::ConfigFile},
-    names, shelf,
+    names, snapshots,
     vm::{EngineChoice, StopReason},
 };
 
@@ -186,7 +186,7 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     headless(id, OnReboot::Stop, None, |vm| {
         // This only selects the error: an emulated guest has no snapshots.
         vm.set_engine(EngineChoice::Auto);
-        shelf::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
+        snapshots::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
     })
 }
 

@@ -142,7 +142,6 @@ impl VmView {
             match update {
                 Update::Event(DiskEvent::Progress(text)) => preparation.progress = text,
                 Update::Event(DiskEvent::Note(text)) => notify(&text),
-                Update::Event(_) => {}
                 Update::Finished(result) => {
                     let request = preparation.request.clone();
                     match result

@@ -176,7 +176,6 @@ pub(super) fn task(task: Task, fronts: Fronts) -> Option<Entry> {
             };
             (Choice::Action(action), strictness)
         }
-        _ => return None,
     };
     let row = item(format!("task {title}"), title, escape_line(&task.detail));
     let bonus = if task.subject.is_none() {

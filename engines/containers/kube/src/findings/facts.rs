@@ -48,7 +48,6 @@ impl ObjectName {
             kind: EntityKind::Object,
             name: self.to_string(),
             instance: self.namespace.clone(),
-            ..Entity::default()
         }
     }
 
@@ -82,7 +81,6 @@ pub(super) fn window(analysis: &Analysis<'_>, client: &Client) -> Window {
         start: analysis.now,
         end: analysis.now,
         facts: facts.into_iter().map(Arc::new).collect(),
-        ..Window::default()
     }
 }
 
@@ -106,7 +104,6 @@ fn coverage(analysis: &Analysis<'_>, client: &Client) -> Vec<Fact> {
                 visibility,
                 reason,
                 remedy,
-                ..Coverage::default()
             }),
         )
     };

@@ -87,7 +87,6 @@ impl LogTail {
             is_error: is_relevant && (is_failure || is_system_error),
             is_severe_warning: is_relevant && level == Some(Severity::Warn) && meaning.has(Tag::Severe),
             message: found.message,
-            ..LogLine::default()
         });
     }
 

@@ -108,7 +108,6 @@ pub(super) async fn attach(client: &Client, analysis: &mut Analysis<'_>) {
                 time: new.created.unwrap_or_default(),
                 subject: subject.clone(),
                 summary,
-                ..Change::default()
             })
         }));
         for id in causes {

@@ -172,7 +172,6 @@ async fn follow(reader: &Reader<'_>, request: &Request, entry: &Entry) -> Trace 
         start,
         end,
         facts: scene.facts(end).into_iter().chain(accounts).map(Arc::new).collect(),
-        ..Window::default()
     };
     trace.has_stopped_controller = graph
         .nodes

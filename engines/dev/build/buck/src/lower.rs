@@ -196,30 +196,31 @@ pub(crate) fn into_plan(analysis: Analysis, request: &Request) -> Plan {
         inherited.contains_key(name) || NETWORK_VARIABLES.iter().any(|known| name.eq_ignore_ascii_case(known))
     });
     let network = Arc::new(network);
-    let command = |step: &Step| {
-        let mut command = Command::default();
-        command.arguments = step.arguments.clone();
-        command.env = step
+    let command = |step: &Step| Command {
+        arguments: step.arguments.clone(),
+        env: step
             .env
             .iter()
             .map(|(name, value)| (name.clone(), value.into()))
-            .collect();
-        command.pass_through_env = Arc::clone(if step.is_download { &network } else { &inherited });
-        command
+            .collect(),
+        pass_through_env: Arc::clone(if step.is_download { &network } else { &inherited }),
+        ..Command::default()
     };
     let headers = analysis.headers.into_iter();
     let headers: HashMap<_, _> = headers
         .map(|(id, paths)| (id, Arc::new(FileSet::Paths(paths))))
         .collect();
     let action = |step: Step| {
-        let mut action = Action::default();
-        action.operation = match (&step.content, step.outputs.first().cloned()) {
-            (Some(text), Some(path)) => Operation::Write {
-                path,
-                content: text.clone().into(),
-                is_executable: step.is_executable,
+        let mut action = Action {
+            operation: match (&step.content, step.outputs.first().cloned()) {
+                (Some(text), Some(path)) => Operation::Write {
+                    path,
+                    content: text.clone().into(),
+                    is_executable: step.is_executable,
+                },
+                _ => Operation::Run(command(&step)),
             },
-            _ => Operation::Run(command(&step)),
+            ..Action::default()
         };
         action
             .inputs

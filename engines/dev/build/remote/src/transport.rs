@@ -92,17 +92,16 @@ impl Transport {
 
     /// Names the client in a message, and removes the credentials and control characters that a server may quote.
     fn label(&self, mut error: RemoteError) -> RemoteError {
-        if let RemoteError::Unavailable(message) | RemoteError::Failed(message) = &mut error {
-            let values = self.headers.values().filter_map(|value| value.to_str().ok());
-            for secret in values
-                .flat_map(str::split_whitespace)
-                .filter(|word| word.len() > "Bearer".len())
-            {
-                *message = message.replace(secret, "[redacted]");
-            }
-            let name = if self.is_grpc { "executor" } else { "cache" };
-            *message = format!("remote {name}: {:.1000}", message.replace(char::is_control, " "));
+        let (RemoteError::Unavailable(message) | RemoteError::Failed(message)) = &mut error;
+        let values = self.headers.values().filter_map(|value| value.to_str().ok());
+        for secret in values
+            .flat_map(str::split_whitespace)
+            .filter(|word| word.len() > "Bearer".len())
+        {
+            *message = message.replace(secret, "[redacted]");
         }
+        let name = if self.is_grpc { "executor" } else { "cache" };
+        *message = format!("remote {name}: {:.1000}", message.replace(char::is_control, " "));
         error
     }
 }

@@ -440,8 +440,10 @@ fn executor_recovers_from_faults_or_reports_them() {
     }
     std::os::unix::fs::symlink("a", root.path().join("link")).unwrap();
     inputs.push(input("link", FileKind::Symlink, b"a"));
-    let mut action = Action::default();
-    action.is_cacheable = true;
+    let action = Action {
+        is_cacheable: true,
+        ..Action::default()
+    };
     for (fault, executions, expected_error) in [
         (Fault::None, 1, None),
         (Fault::CachedFailure, 1, None),

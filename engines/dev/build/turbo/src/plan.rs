@@ -124,8 +124,10 @@ impl Repository {
     fn action(&self, id: &TaskId, task: &Task, env: &TaskEnv, request: &Request) -> Result<Action, Error> {
         let (package, name, definition) = (&self.workspace.packages[id.0], &id.1, &task.definition);
         let script = package.script(name).filter(|_| !definition.is_excluded);
-        let mut action = Action::default();
-        action.id = self.name(id);
+        let mut action = Action {
+            id: self.name(id),
+            ..Action::default()
+        };
         action.location.clone_from(&definition.location);
         action.dependencies = task.dependencies.iter().map(|id| self.name(id)).collect();
         action.dependencies.sort();

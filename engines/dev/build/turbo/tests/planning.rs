@@ -59,8 +59,10 @@ fn env(text: &str) -> Environment {
 
 /// Plans words that are tasks, `-Ffilter`, flags, `+argument` or `NAME=value`.
 fn plan(directory: &Path, words: &str) -> Result<Vec<Action>, Error> {
-    let mut request = Request::default();
-    request.env = env(words);
+    let mut request = Request {
+        env: env(words),
+        ..Request::default()
+    };
     for word in words.split(' ').filter(|word| !word.contains('=')) {
         match (word.strip_prefix("-F"), word.strip_prefix('+')) {
             (Some(filter), _) => request.filters.push(filter.to_owned()),

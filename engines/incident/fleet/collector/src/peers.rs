@@ -67,13 +67,9 @@ impl Peers {
         for (local, client) in self.clients.keys() {
             accepted.entry(Endpoint::Tcp(*local, None)).or_default().push(*client);
         }
-        let accepted = accepted.into_iter().map(|(endpoint, ips)| {
-            Detail::Accepts(Clients {
-                endpoint,
-                ips,
-                ..Clients::default()
-            })
-        });
+        let accepted = accepted
+            .into_iter()
+            .map(|(endpoint, ips)| Detail::Accepts(Clients { endpoint, ips }));
         let called = self.servers.keys().map(|server| Endpoint::Tcp(*server, None));
         let all = called
             .map(|endpoint| {

@@ -25,7 +25,6 @@ fn failing_call(sentence: &str, address: &Endpoint) -> Option<Detail> {
         client: ProcessName::new(edge.client, edge.client_pid),
         server: edge.server.map(|name| ProcessName::new(name, edge.server_pid)),
         endpoint: address.clone(),
-        ..Call::default()
     }))
 }
 

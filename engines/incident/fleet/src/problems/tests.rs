@@ -138,7 +138,6 @@ fn a_stopped_unit_on_a_skewed_host_is_one_problem_for_three_tiers() {
     let accepts = Detail::Accepts(Clients {
         endpoint: tcp("10.0.0.3:8080"),
         ips: vec![[10, 0, 0, 7].into()],
-        ..Clients::default()
     });
     let mut all = hosts([
         (

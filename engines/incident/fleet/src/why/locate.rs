@@ -169,7 +169,6 @@ impl Directory {
             kind: SentKind::Lookup,
             peer: "this machine's resolver".to_owned(),
             count: 1,
-            ..Sent::default()
         });
         let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))).await;
         self.owners(&Vec::from_iter(found.into_iter().flatten().flatten().map(|it| it.ip())))

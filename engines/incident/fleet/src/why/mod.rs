@@ -267,7 +267,6 @@ impl Host {
             until,
             is_passive: question.is_passive,
             requests: request_limit(question),
-            ..WhyQuery::default()
         };
         let (mut budget, mut steps) = (Budget::new(self.shared.settings.timeout), 0);
         budget

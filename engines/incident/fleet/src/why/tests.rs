@@ -21,7 +21,6 @@ fn released(outcome: Outcome, times: &[(&str, u64)]) -> Answer {
     let hop = |(name, seconds): &(&str, u64)| HopTime {
         name: (*name).into(),
         time: Some(Duration::from_secs(*seconds)),
-        ..HopTime::default()
     };
     Answer {
         outcome,

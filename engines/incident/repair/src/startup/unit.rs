@@ -340,8 +340,10 @@ mod tests {
     use super::*;
 
     fn startup(definition: &str, is_running: bool) -> Result<Startup, StartupError> {
-        let mut launch = Launch::default();
-        launch.definition = definition.to_owned();
+        let launch = Launch {
+            definition: definition.to_owned(),
+            ..Launch::default()
+        };
         let program = ProgramName {
             test: "balancer".to_owned(),
             ..ProgramName::default()

@@ -133,8 +133,10 @@ impl Collectors {
     pub fn collect_with_details(&mut self, sample: &mut Sample, details: Arc<SampleDetails>) -> Evidence {
         let shared = Arc::new(sample.clone());
         let notices = &mut sample.notices;
-        let mut evidence = Evidence::default();
-        evidence.logs = self.logs.latest(notices);
+        let mut evidence = Evidence {
+            logs: self.logs.latest(notices),
+            ..Evidence::default()
+        };
         evidence.logs.extend(self.calls.latest(notices));
         self.containers.latest(notices).add_to(&mut evidence);
         evidence.waits = self.waits.latest(notices);

@@ -226,7 +226,6 @@ impl RequestTally {
             start: Timestamp(first * 1_000_000_000),
             counts: (first..=last).map(counts_in).collect(),
             failed_routes: self.failed_routes.values().cloned().collect(),
-            ..RecentRequests::default()
         }
     }
 
@@ -280,7 +279,6 @@ impl RequestTally {
             uncounted_errors: self.other_errors.total_from(0).round() as u64,
             source,
             recent: self.recent(),
-            ..Requests::default()
         })
     }
 }

@@ -369,7 +369,6 @@ impl Tally {
                 since: known.since,
                 last: known.last,
                 usual_since: usual.map(|(first, _)| first),
-                ..ErrorPattern::default()
             })
         };
         let mut patterns: Vec<_> = self.series.values().filter_map(publish).collect();

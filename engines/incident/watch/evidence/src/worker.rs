@@ -184,7 +184,6 @@ impl<C: Collector> Worker<C> {
                 reason: Some(text!("{} are not checked: reading them has not finished", C::SUBJECT)),
                 remedy: (self.silent_ticks > MAX_SILENT_TICKS)
                     .then(|| text!("look for a hung mount with `qd host df`")),
-                ..Coverage::default()
             }];
         };
         let limits = last

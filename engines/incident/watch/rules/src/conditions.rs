@@ -100,7 +100,6 @@ fn cited_changes(observation: &Observation, since: Timestamp, sample: &Sample, c
             time: change.time,
             subject: format!("{noun}{}", change.subject),
             summary: change.summary.clone(),
-            ..qd_diagnosis::Change::default()
         })
     };
     related.into_iter().map(detail).collect()

@@ -193,7 +193,6 @@ impl Detector {
                     .filter(|it| !containers::is_forwarded_port(evidence, it))
                     .cloned()
                     .collect(),
-                ..Window::default()
             });
             self.report = Arc::new(diagnose(std::slice::from_ref(&self.window)));
             if !self.tracker.acknowledge(&self.report, &self.incidents) {

@@ -107,7 +107,6 @@ pub fn traffic<'a>(sample: &Sample, evidence: &'a Evidence, name_of: &dyn Fn(&st
         let server = LocalServer {
             service: listener.and_then(|it| entity(it.owner?.pid)),
             backlog: listener.filter(|_| !is_udp).map_or(0, |it| it.receive_queue),
-            ..LocalServer::default()
         };
         traffic.servers.insert(endpoint, server);
     }

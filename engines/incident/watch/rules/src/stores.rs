@@ -155,7 +155,6 @@ fn describe(fault: StoreFault) -> Option<(&'static Rule, Text, &'static [&'stati
             text!("{subject} is a Sentinel that finds its master down, and has not failed over"),
             &[],
         ),
-        _ => return None,
     })
 }
 

@@ -155,7 +155,6 @@ impl Answer {
             is_serving: present.and_then(entry_hop).is_some_and(|entry| entry.is_serving),
             address: self.dialed_address.map(|address| address.ip().to_canonical()),
             has_sent_request: self.sent.iter().any(|sent| sent.kind == SentKind::Request),
-            ..Measurement::default()
         }
     }
 

@@ -43,7 +43,6 @@ fn window(scope: &str, endpoint: Option<Endpoint>, cause: Option<&str>) -> Windo
         start: time,
         end: time,
         facts: facts.into_iter().map(Arc::new).collect(),
-        ..Window::default()
     }
 }
 

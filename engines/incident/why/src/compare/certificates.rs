@@ -185,11 +185,10 @@ mod tests {
 
     #[test]
     fn only_a_success_after_the_first_rejection_casts_doubt() {
-        let entry = |time, is_success| {
-            let mut entry = LogEntry::default();
-            entry.time = Some(Timestamp(time));
-            entry.is_success = is_success;
-            entry
+        let entry = |time, is_success| LogEntry {
+            time: Some(Timestamp(time)),
+            is_success,
+            ..LogEntry::default()
         };
         let (first, last) = (entry(20, false), entry(40, false));
         assert!(has_success_since(&[&last, &first], &[entry(30, true)]));
@@ -201,11 +200,10 @@ mod tests {
 
     #[test]
     fn a_renewal_is_unloaded_only_if_it_follows_the_start_and_the_last_reload() {
-        let entry = |time, text: &str| {
-            let mut entry = LogEntry::default();
-            entry.time = Some(Timestamp(time));
-            entry.message = Catalog::current().read_entry(None, None, text).message;
-            entry
+        let entry = |time, text: &str| LogEntry {
+            time: Some(Timestamp(time)),
+            message: Catalog::current().read_entry(None, None, text).message,
+            ..LogEntry::default()
         };
         let alert = entry(30, "handshake failed: sslv3 alert certificate expired");
         assert!(alert.meaning().has(Tag::ExpiryAlert));

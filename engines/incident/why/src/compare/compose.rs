@@ -283,9 +283,11 @@ services:
             changed_at: Timestamp(changed_at),
             text: text.to_owned(),
         };
-        let mut container = Container::default();
-        container.created_at = Timestamp(5);
-        container.image = Some("shop:1".to_owned());
+        let mut container = Container {
+            created_at: Timestamp(5),
+            image: Some("shop:1".to_owned()),
+            ..Container::default()
+        };
         container.published_ports.push((([0, 0, 0, 0], 8080).into(), 80));
         for (name, value) in [("PASSWORD", "plum"), ("FROM_SHELL", "2"), ("LEVEL", "info")] {
             container

@@ -223,8 +223,10 @@ mod tests {
             changed_at: Timestamp(0),
         };
         let logged = |seconds, script: &str| {
-            let mut entry = LogEntry::default();
-            entry.time = Some(Timestamp(0).after(Duration::from_secs(seconds)));
+            let mut entry = LogEntry {
+                time: Some(Timestamp(0).after(Duration::from_secs(seconds))),
+                ..LogEntry::default()
+            };
             entry.message.text = format!("PHP Warning:  Undefined variable $a in {script} on line 3");
             logged_release(&[entry], &link)
         };

@@ -281,7 +281,6 @@ mod tests {
         let file = |(path, text): &(&str, &str)| ConfigFile {
             path: path.to_string(),
             text: text.to_string(),
-            ..ConfigFile::default()
         };
         let settings = Settings {
             files: files.iter().map(file).collect(),

@@ -265,7 +265,6 @@ fn to_suspect(service: &Service, message: &Message<'_>, traffic: &Traffic) -> Su
             source: message.log.source,
             place: message.log.label.clone(),
             message: quote_error(&entry.message),
-            ..Quote::default()
         })
     };
     condition.evidence.push(quote(message.entry));

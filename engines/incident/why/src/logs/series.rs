@@ -216,7 +216,6 @@ impl<'a> Context<'a, '_> {
             compared_requests: requests.len() as u64,
             matched_requests: requests.iter().filter(|request| group.accompanies(request)).count() as u64,
             position: group.positions[0],
-            ..Series::default()
         }
     }
 

@@ -173,7 +173,6 @@ impl<'a> Builder<'a> {
             effect,
             ties: found.ties.clone(),
             load_percent,
-            ..qd_diagnosis::Trigger::default()
         };
         let claim = Claim {
             hop: self.hop(origin.party(incident)),

@@ -11,7 +11,6 @@ fn separate(url: &str, path: &str, config: &str, logs: &mut [ServiceLog]) -> Sit
     let file = ConfigFile {
         path: path.to_owned(),
         text: config.to_owned(),
-        ..ConfigFile::default()
     };
     let settings = Settings {
         files: vec![file],

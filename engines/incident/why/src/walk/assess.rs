@@ -448,7 +448,6 @@ fn add_changes(scene: &Scene, suspect: &mut Suspect, now: Timestamp) {
             time: it.time,
             subject: it.subject.clone(),
             summary: it.summary.clone(),
-            ..Change::default()
         })
     }));
 }

@@ -70,8 +70,10 @@ fn unknown_values_are_not_zero() {
 
 #[test]
 fn values_of_another_kind_are_left_out_and_counted() {
-    let mut query = StatsQuery::default();
-    query.value = Some("x".to_owned());
+    let query = StatsQuery {
+        value: Some("x".to_owned()),
+        ..StatsQuery::default()
+    };
     let report = report(&["x=1s", "x=2s", "x=900", "x=slow", "x=-"], &query);
     assert_eq!((report.dimension, report.unmeasured), (Some(Dimension::Seconds), 2));
     assert_eq!(report.total.values.unwrap().max, 2.0);
@@ -88,8 +90,10 @@ fn filter_of_a_row_selects_its_entries() {
         )
     });
     let lines = Vec::from_iter(lines.chain(["msg=started".to_owned()]));
-    let mut by_time = StatsQuery::default();
-    by_time.bucket = Some(Duration::from_secs(20));
+    let by_time = StatsQuery {
+        bucket: Some(Duration::from_secs(20)),
+        ..StatsQuery::default()
+    };
     for (query, groups) in [(by("version"), 9), (by("pattern"), 3), (by_time, 3)] {
         let stats = collect(&open(&lines).0, &query);
         let rows = stats.report(&query, 16).rows;

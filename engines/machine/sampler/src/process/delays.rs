@@ -93,8 +93,9 @@ fn delay(readings: &VecDeque<Reading>) -> Option<CpuDelay> {
         readings.back().filter(|_| readings.len() >= MIN_READINGS)?,
     );
     let elapsed = new.time.checked_sub(old.time).filter(|time| !time.is_zero())?;
-    let mut delay = CpuDelay::default();
-    delay.running = new.running.checked_sub(old.running)?.div_duration_f64(elapsed);
-    delay.waiting = new.waiting.checked_sub(old.waiting)?.div_duration_f64(elapsed);
+    let delay = CpuDelay {
+        running: new.running.checked_sub(old.running)?.div_duration_f64(elapsed),
+        waiting: new.waiting.checked_sub(old.waiting)?.div_duration_f64(elapsed),
+    };
     Some(delay)
 }

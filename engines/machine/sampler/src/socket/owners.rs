@@ -198,8 +198,10 @@ mod tests {
     }
 
     fn socket(inode: u64, uid: u32, cgroup: Option<u64>) -> SocketActivity {
-        let mut it = SocketActivity::default();
-        it.cgroup = cgroup;
+        let mut it = SocketActivity {
+            cgroup,
+            ..SocketActivity::default()
+        };
         (it.socket.cookie, it.socket.inode, it.socket.uid) = (inode, inode, Some(uid));
         it.socket.state = SocketState::Established;
         it

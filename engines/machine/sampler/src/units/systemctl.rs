@@ -278,11 +278,12 @@ fn program_path(command: &str) -> Option<String> {
 }
 
 fn failure(setting: &str, command: &str, status: &str, is_signal: bool) -> Option<CommandFailure> {
-    let mut failure = CommandFailure::default();
-    failure.status = status.parse().ok().filter(|status| *status != 0)?;
-    failure.setting = setting.into();
-    failure.program = program_path(command)?;
-    failure.is_signal = is_signal;
+    let failure = CommandFailure {
+        status: status.parse().ok().filter(|status| *status != 0)?,
+        setting: setting.into(),
+        program: program_path(command)?,
+        is_signal,
+    };
     Some(failure)
 }
 

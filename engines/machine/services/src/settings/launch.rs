@@ -67,7 +67,7 @@ pub struct Launch {
     /// The user who chose the arguments of a process.
     pub uid: Option<u32>,
     /// The process in whose file system its paths are, unless that is ours.
-    pub(super) pid: Option<u32>,
+    pub pid: Option<u32>,
 }
 
 /// Returns the program of an executable's name or path, if the catalogue has its default configuration or port.

@@ -186,13 +186,11 @@ pub(super) mod tests {
             failures: 20,
             last_failure: at(last_failure),
             last_success: at(last_success),
-            ..FailedRoute::default()
         };
         let recent = RecentRequests {
             start: at(95),
             counts: [&[[2, 2]; 5], counts].concat(),
             failed_routes: vec![route],
-            ..RecentRequests::default()
         };
         Requests {
             succeeded: 20,

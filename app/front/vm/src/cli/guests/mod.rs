@@ -266,7 +266,6 @@ fn print_result(id: &str, name: &str, change: &Change) {
             json!({"operation": "resize", "mem_size_mib": mib, "scope": scope})
         }
         Change::Resize(Resource::Vcpus, count, scope) => json!({"operation": "resize", "vcpus": count, "scope": scope}),
-        _ => json!({"operation": change.verb()}),
     };
     (result["id"], result["name"]) = (id.into(), name.into());
     print_json(&result);

@@ -102,7 +102,6 @@ impl WorkloadChange {
             time: self.time,
             subject: self.subject.clone(),
             summary: difference.clone(),
-            ..Change::default()
         })
     }
 }

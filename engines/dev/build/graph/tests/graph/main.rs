@@ -47,8 +47,10 @@ struct Project {
 
 impl Project {
     fn new(files: &[(&str, &str)]) -> Self {
-        let mut options = RunOptions::default();
-        options.jobs = 4;
+        let options = RunOptions {
+            jobs: 4,
+            ..RunOptions::default()
+        };
         let project = Self {
             directory: tempfile::tempdir().unwrap(),
             options,

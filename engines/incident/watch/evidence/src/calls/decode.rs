@@ -89,9 +89,11 @@ fn failed_lookup(mut name: &[u8], code: i32) -> ErrorMessage {
         5 => "REFUSED",
         _ => "an error",
     };
-    let mut message = ErrorMessage::default();
-    message.text = format!("lookup of {}: the name server answers {result}", labels.join("."));
-    message.host = Some((labels.join("."), None));
+    let mut message = ErrorMessage {
+        text: format!("lookup of {}: the name server answers {result}", labels.join(".")),
+        host: Some((labels.join("."), None)),
+        ..ErrorMessage::default()
+    };
     // Search domains and reverse lookups give NXDOMAIN all the time.
     (message.class, message.is_client_fault) = (ErrorClass::Lookup, code == 3);
     message

@@ -170,7 +170,6 @@ fn volume(mount: &Value) -> Option<Volume> {
         destination: string(&mount["Destination"])?,
         is_writable: mount["RW"] == true,
         is_bind: mount["Type"] == "bind",
-        ..Volume::default()
     })
 }
 
@@ -276,7 +275,6 @@ pub(super) fn container(inspected: &Value, client: &'static str) -> Option<Conta
         project_directory: label("project.working_dir"),
         compose_files: paths("project.config_files"),
         compose_env_files: paths("project.environment_file"),
-        ..Container::default()
     })
 }
 

@@ -315,7 +315,6 @@ fn facts(container: &Container) -> Vec<Arc<Fact>> {
                 ips: container.addresses.iter().map(|(ip, _)| *ip).collect(),
                 namespace: Some(namespace),
                 is_private: true,
-                ..Address::default()
             })
         });
     let since = container.lifecycle.started_at.unwrap_or(container.created_at);

@@ -77,13 +77,15 @@ impl Collector for InventoryCollector {
             };
             self.servers.insert(process.id, (sample.uptime, facts));
         }
-        let mut inventory = Inventory::default();
-        inventory.kernel_errors = self.kernel.read(sample.time);
-        inventory.unit_logs = self.unit_logs.collect(sample);
-        inventory.postmortems = self.postmortems.collect(input);
-        inventory.configured = self
-            .configured
-            .collect(input, listening.iter().filter_map(|id| sample.process(*id)));
+        let mut inventory = Inventory {
+            kernel_errors: self.kernel.read(sample.time),
+            unit_logs: self.unit_logs.collect(sample),
+            postmortems: self.postmortems.collect(input),
+            configured: self
+                .configured
+                .collect(input, listening.iter().filter_map(|id| sample.process(*id))),
+            ..Inventory::default()
+        };
         for (id, (_, facts)) in &self.servers {
             inventory.certificates.extend_from_slice(&facts.certificates);
             inventory

@@ -159,7 +159,7 @@ pub struct LogEntry {
     /// The number of equal messages that it stands for besides itself, as a syslog daemon's summary does.
     pub further_messages: u64,
     /// It is `None` until the message is classified.
-    meaning: Option<Meaning>,
+    pub meaning: Option<Meaning>,
 }
 
 fn has_query(line: &[u8], path: &str) -> bool {

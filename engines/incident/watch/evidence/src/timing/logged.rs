@@ -157,7 +157,6 @@ impl LatencyTally {
                     recent: time.total,
                     upstream: time.upstream,
                     usual,
-                    ..LoggedLatency::default()
                 },
             ))
         };

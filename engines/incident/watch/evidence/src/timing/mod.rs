@@ -114,7 +114,6 @@ impl Session {
             is_complete,
             is_representative: is_complete || self.poller.is_representative(sample),
             exchanges,
-            ..Timings::default()
         }
     }
 }

@@ -66,7 +66,6 @@ fn address(ips: impl Iterator<Item = IpAddr>, namespace: Option<u64>) -> Address
         ips: ips.into_iter().collect(),
         namespace,
         is_private: namespace.is_some(),
-        ..Address::default()
     }
 }
 

@@ -128,6 +128,5 @@ fn access(sample: &Sample, log: &Log, requested: &str) -> Option<PathAccess> {
         mode: obstacle.permissions.mode,
         owner: obstacle.permissions.uid,
         user: obstacle.credentials.uid,
-        ..PathAccess::default()
     })
 }

@@ -76,7 +76,6 @@ impl IdleProcesses {
                     is_waiting: activity.contains("waiting"),
                     is_idle_in_transaction: activity.starts_with("idle in transaction"),
                     duration,
-                    ..SessionState::default()
                 }),
                 Some(Wait::Pipe(reader)) => pipes.push((pid, *reader)),
                 _ => {}

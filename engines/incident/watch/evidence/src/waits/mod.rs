@@ -36,7 +36,6 @@ impl Collector for WaitCollector {
             sessions,
             full_pipes,
             processes,
-            ..Waits::default()
         })
     }
 }

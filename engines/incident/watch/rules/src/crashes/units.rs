@@ -135,7 +135,6 @@ impl UnitFailures {
                 .map(|time| self.boot.after(time)),
             restarts: unit.restarts.unwrap_or(0).into(),
             restart_delay: details.restart_delay,
-            ..Lifecycle::default()
         }
     }
 

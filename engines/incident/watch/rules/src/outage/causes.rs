@@ -217,7 +217,6 @@ impl Search<'_> {
             endpoint,
             server: server.map(|server| process_name(server)),
             failure: Some(failure),
-            ..Call::default()
         });
         if !found[self.effect].condition.evidence.contains(&call) {
             found[self.effect].condition.evidence.push(call);

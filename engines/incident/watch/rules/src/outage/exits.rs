@@ -77,7 +77,6 @@ pub(super) fn quoted(log: &Log, message: &ErrorMessage) -> Detail {
         },
         place: quote(&log.label, LONG_QUOTE),
         message: quote_error(message),
-        ..Quote::default()
     })
 }
 

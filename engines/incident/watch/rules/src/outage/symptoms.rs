@@ -368,7 +368,6 @@ impl Failure<'_> {
             is_usual: is_usual(self) || is_call(log) && others.iter().any(is_usual),
             is_rejection: is_rejection(log, &pattern.example),
             is_conclusive: self.is_conclusive(),
-            ..LoggedErrors::default()
         })
     }
 }

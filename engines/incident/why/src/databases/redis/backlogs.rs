@@ -297,11 +297,13 @@ mod tests {
             let line = |(name, count): &(&str, u64)| format!("cmdstat_{name}:calls={}\n", 100 + factor * count);
             Fields::from_info(&String::from_iter(calls.iter().map(line)))
         };
-        let mut seen = Observation::default();
-        seen.earlier_info = Some(info(0));
-        seen.info = info(1);
-        seen.interval = Duration::from_secs(3);
-        seen.client_lists = vec![clients.iter().map(|line| Fields::from_list(line, ' ')).collect()];
+        let seen = Observation {
+            earlier_info: Some(info(0)),
+            info: info(1),
+            interval: Duration::from_secs(3),
+            client_lists: vec![clients.iter().map(|line| Fields::from_list(line, ' ')).collect()],
+            ..Observation::default()
+        };
         headlines(|server| describe_all(server, &seen, queues)).join("\n")
     }
 
@@ -351,11 +353,12 @@ mod tests {
     #[test]
     fn a_group_lags_only_if_it_does_not_advance() {
         let lagging = |last: &str| {
-            let mut group = StreamGroup::default();
-            group.stream = "orders".to_owned();
-            group.first = Fields::from_list("name=billing lag=90 last-delivered-id=7-0", ' ');
-            group.last = Fields::from_list(last, ' ');
-            group.least_idle = Some(30_000);
+            let group = StreamGroup {
+                stream: "orders".to_owned(),
+                first: Fields::from_list("name=billing lag=90 last-delivered-id=7-0", ' '),
+                last: Fields::from_list(last, ' '),
+                least_idle: Some(30_000),
+            };
             let queues = Queues {
                 groups: vec![group],
                 ..Queues::default()

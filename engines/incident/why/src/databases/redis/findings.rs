@@ -501,18 +501,22 @@ mod tests {
         server_time_usec=9000000000|cmdstat_keys=calls=1,usec=900000|errorstat_READONLY=count=4";
 
     fn judged(changes: &str, client: &str) -> String {
-        let mut old_entry = SlowEntry::default();
-        old_entry.time = 1;
-        old_entry.duration = Duration::from_millis(900);
-        old_entry.command = "keys".to_owned();
-        old_entry.client = "192.0.2.9:1".to_owned();
-        let mut seen = Observation::default();
-        seen.earlier_info = Some(Fields::from_list(HEALTHY, '|'));
-        seen.info = Fields::from_list(&format!("{HEALTHY}|{changes}"), '|');
-        seen.interval = Duration::from_secs(3);
-        seen.client_lists = vec![vec![Fields::from_list(client, ' ')]; 2];
-        seen.slow_log = vec![old_entry];
-        seen.slow_log_window = super::super::SLOW_LOG_WINDOW;
+        let old_entry = SlowEntry {
+            time: 1,
+            duration: Duration::from_millis(900),
+            command: "keys".to_owned(),
+            client: "192.0.2.9:1".to_owned(),
+            ..SlowEntry::default()
+        };
+        let seen = Observation {
+            earlier_info: Some(Fields::from_list(HEALTHY, '|')),
+            info: Fields::from_list(&format!("{HEALTHY}|{changes}"), '|'),
+            interval: Duration::from_secs(3),
+            client_lists: vec![vec![Fields::from_list(client, ' ')]; 2],
+            slow_log: vec![old_entry],
+            slow_log_window: super::super::SLOW_LOG_WINDOW,
+            ..Observation::default()
+        };
         headlines(|server| describe_all(server, &seen, &seen.faults())).concat()
     }
 

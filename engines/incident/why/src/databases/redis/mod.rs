@@ -116,12 +116,13 @@ fn info(connection: &mut Connection<'_>) -> Result<Fields> {
 fn slow_log(reply: &Reply, info: &Fields) -> Vec<SlowEntry> {
     let parse = |item: &Reply| {
         let field = |index: usize| item.items().get(index).map_or("", Reply::text);
-        let mut entry = SlowEntry::default();
-        entry.time = field(1).parse().ok()?;
-        entry.duration = Duration::from_micros(field(2).parse().ok()?);
-        entry.command = field(3).to_owned();
-        entry.client = field(4).to_owned();
-        entry.client_name = field(5).to_owned();
+        let entry = SlowEntry {
+            time: field(1).parse().ok()?,
+            duration: Duration::from_micros(field(2).parse().ok()?),
+            command: field(3).to_owned(),
+            client: field(4).to_owned(),
+            client_name: field(5).to_owned(),
+        };
         info.get(&format!("cmdstat_{}", entry.command.to_lowercase()))
             .map(|_| entry)
     };
@@ -207,10 +208,12 @@ mod tests {
               *4\r\n:0\r\n:2\r\n:3\r\n*1\r\n$6\r\nsecret\r\n",
             |mut connection| {
                 let reply = command(&mut connection, "SLOWLOG GET").unwrap();
-                let mut expected = SlowEntry::default();
-                expected.time = 2;
-                expected.duration = Duration::from_micros(3);
-                expected.command = "get".to_owned();
+                let expected = SlowEntry {
+                    time: 2,
+                    duration: Duration::from_micros(3),
+                    command: "get".to_owned(),
+                    ..SlowEntry::default()
+                };
                 assert_eq!(slow_log(&reply, &Fields::from_info("cmdstat_get:calls=1")), [expected]);
             },
         );

@@ -73,8 +73,10 @@ fn a_server_is_timed_until_its_plaintext_is_requested() {
         pid: Some(child.id()),
         ..Target::default()
     };
-    let mut config = TrafficConfig::default();
-    config.is_server_only = true;
+    let config = TrafficConfig {
+        is_server_only: true,
+        ..TrafficConfig::default()
+    };
     let mut probe = TrafficProbe::start(&target, config).unwrap();
 
     for (protocol, shape) in [(Protocol::Tls, None), (Protocol::Http1, Some("GET /a"))] {

@@ -125,12 +125,14 @@ mod tests {
     #[test]
     fn a_shared_name_needs_its_kind_and_an_alias_comes_last() {
         let service = |kind, name| Service::new(kind, name, vec!["/a.log".to_owned()]);
-        let mut catalog = ServiceCatalog::default();
-        catalog.services = vec![
-            service(ServiceKind::Unit, "web"),
-            service(ServiceKind::Container, "web"),
-            service(ServiceKind::Program, "api"),
-        ];
+        let mut catalog = ServiceCatalog {
+            services: vec![
+                service(ServiceKind::Unit, "web"),
+                service(ServiceKind::Container, "web"),
+                service(ServiceKind::Program, "api"),
+            ],
+            ..ServiceCatalog::default()
+        };
         catalog.services[0].aliases = vec!["api".to_owned(), "nginx".to_owned()];
         let found = |name| lookup(&catalog, name).map_or_else(|error| error.to_string(), |it| it.to_string());
         assert_eq!(found("web"), "`web` is ambiguous: name one of unit/web, container/web");

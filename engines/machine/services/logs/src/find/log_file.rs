@@ -31,7 +31,7 @@ pub struct LogFile {
     /// Its length in bytes.
     pub length: u64,
     /// The user ID of its owner.
-    pub(super) owner: u32,
+    pub owner: u32,
 }
 
 pub(super) fn has_role(process: &Process, roles: &[Role]) -> bool {

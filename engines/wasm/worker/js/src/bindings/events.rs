@@ -32,9 +32,5 @@ pub(crate) fn dispatch<'js>(ctx: &Ctx<'js>, id: u64, event: Event) -> Result<()>
             let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
             function("scheduled")?.call((id, cron, millis as f64))
         }
-        _ => {
-            scope::respond(id, Err(qd_worker_model::HandlerError::Unsupported));
-            Ok(())
-        }
     }
 }

@@ -72,7 +72,6 @@ fn add_entry(entry: &ScannedEntry<'_>, writer: Option<&'static Program>, time: T
             message: classify(text),
             is_error: is_error && !is_warning,
             is_severe_warning: is_warning && is_severe,
-            ..LogLine::default()
         });
     };
     let is_trace = text.contains("  File \"") || text.lines().any(|it| it.trim_start().starts_with("at "));

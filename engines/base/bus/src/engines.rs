@@ -1,21 +1,39 @@
-//! The typed fields that filters of records may name.
+//! The engines that the program is built with: the typed fields of their records, and the pipes that they accept.
 
 use std::sync::OnceLock;
 
-use qd_core::{Schema, filter::FieldType};
+use qd_core::{Schema, filter::FieldType, inlet::InletKind};
 
-/// A program's engines are fixed when it is built, so their fields are the same for every session and command.
-static ENGINE_FIELDS: OnceLock<Vec<fn() -> Schema>> = OnceLock::new();
+/// A program's engines are fixed when it is built, so they are the same for every session and command.
+static ENGINES: OnceLock<Vec<EngineDescription>> = OnceLock::new();
 
-/// Declares the fields of the program's engines. They apply even while no such engine runs. Only the first call counts.
-pub fn register_fields(engines: impl IntoIterator<Item = fn() -> Schema>) {
-    ENGINE_FIELDS.get_or_init(|| engines.into_iter().collect());
+/// The properties of an engine that apply even while no such engine runs.
+#[derive(Debug, Clone, Copy)]
+pub struct EngineDescription {
+    /// Returns the typed fields of its records, for the filters of alerts, pipes and recordings.
+    pub fields: fn() -> Schema,
+    /// The operations that it supports as one end of a pipe.
+    pub inlet: InletKind,
+}
+
+/// Declares the program's engines. Only the first call counts.
+pub fn register_engines(engines: impl IntoIterator<Item = EngineDescription>) {
+    ENGINES.get_or_init(|| engines.into_iter().collect());
+}
+
+fn engines() -> &'static [EngineDescription] {
+    ENGINES.get().map_or(&[], Vec::as_slice)
+}
+
+/// Returns whether the program has an engine with this kind of inlet.
+pub(crate) fn has_inlet(kind: InletKind) -> bool {
+    engines().iter().any(|engine| engine.inlet == kind)
 }
 
 /// Returns the fields of the registered engines and of the session. It is open, since log lines add their own.
 #[must_use]
 pub fn schema() -> Schema {
-    let engines = ENGINE_FIELDS.get().into_iter().flatten().map(|fields| fields());
+    let engines = engines().iter().map(|engine| (engine.fields)());
     merge_fields(&Vec::from_iter(engines.chain([session_fields()])))
 }
 
