@@ -73,6 +73,56 @@ fn split_row(text: Text<'_>, start: usize, separator: u8) -> (Vec<Span>, usize) 
     }
 }
 
+/// Returns the quote that opens the cell whose closing quote follows `row`. Its own quotes need not be doubled.
+fn opening_quote(row: &[u8], separator: u8) -> Option<usize> {
+    let text = Text(row);
+    let follows_separator = |at: usize| text.before(text.skip_back(at, |b| b == b' ' && b != separator)) == separator;
+    let quotes = memchr::memrchr_iter(b'"', row).enumerate();
+    let mut candidates = quotes.filter(|(_, at)| follows_separator(*at)).peekable();
+    let nearest = *candidates.peek()?;
+    // The quotes in a cell usually come in pairs, as in JSON.
+    let (_, at) = candidates.find(|(inner, _)| inner % 2 == 0).unwrap_or(nearest);
+    Some(at)
+}
+
+fn without_padding(row: &[u8], separator: u8) -> &[u8] {
+    &row[..Text(row).skip_back(row.len(), |byte| byte.is_ascii_whitespace() && byte != separator)]
+}
+
+/// Returns up to `count` cells from the end of a row, the last one first. A closing quote precedes the leftmost.
+fn split_row_from_end(text: Text<'_>, row: &Span, separator: u8, count: usize) -> Vec<Span> {
+    let mut rest = text.get(row);
+    let (mut cells, mut confirmed) = (Vec::new(), 0);
+    while cells.len() < count {
+        rest = without_padding(rest, separator);
+        let quoted = rest.strip_suffix(b"\"");
+        let Some(start) = quoted.map_or(Some(rest.len()), |inner| opening_quote(inner, separator)) else {
+            break;
+        };
+        let Some(end) = memchr::memrchr(separator, &rest[..start]) else {
+            break;
+        };
+        cells.push(match quoted {
+            Some(inner) => row.start + start + 1..row.start + inner.len(),
+            // A message that continues in the next line.
+            None if rest[end..].contains(&b'"') => break,
+            None => text.trim(&(row.start + end + 1..row.start + rest.len())),
+        });
+        rest = &rest[..end];
+        if without_padding(rest, separator).ends_with(b"\"") {
+            confirmed = cells.len();
+        }
+    }
+    cells.truncate(confirmed);
+    cells
+}
+
+/// Returns whether a cell from [`split_row`] has a quote although it is not properly quoted.
+fn has_bare_quote(text: Text<'_>, cell: &Span) -> bool {
+    let is_quoted = text.before(cell.start) == b'"' && text.at(cell.end) == b'"';
+    !is_quoted && text.get(cell).contains(&b'"')
+}
+
 fn is_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || !byte.is_ascii() || NAME_PUNCTUATION.contains(&byte);
     // A heading may be `2fa`, but no number or date.
@@ -170,6 +220,7 @@ impl Table {
     #[must_use]
     pub fn find(&self, bytes: &[u8]) -> Vec<Span> {
         let (text, mut found, mut start) = (Text(bytes), Vec::new(), 0);
+        let (message, mut is_in_message) = (self.quoted_message_column(), false);
         while start < bytes.len() {
             let line = start..text.skip(start, |byte| byte != b'\n');
             // The payload of a container's record ends with its line.
@@ -181,13 +232,19 @@ impl Table {
             let content = within.get(&(row..line.end.min(within.0.len()))).trim_ascii_end();
             let is_directive = content.starts_with(b"#") && self.header.starts_with(b"#");
             if !self.is_header(content) && !is_directive {
-                self.find_in_row(text, row, cells, &mut found);
+                let mut width = self.columns.len();
+                let is_malformed = || cells.len() > width || cells.iter().any(|cell| has_bare_quote(text, cell));
+                if let Some(message) = message.filter(|_| is_in_message || is_malformed()) {
+                    let span = row..(next - 1).min(within.0.len());
+                    let last_cells = self.find_from_end(text, &span, message, &mut found);
+                    is_in_message = last_cells.is_empty();
+                    if self.is_only_split_at(message, text, &cells, &last_cells) {
+                        width = message;
+                    }
+                }
+                self.find_in_row(text, row, cells, width, &mut found);
             }
             start = next.max(line.end + 1);
-        }
-        if let Some(message) = self.quoted_message_column() {
-            text.lines(0)
-                .for_each(|line| self.find_from_end(text, line, message, &mut found));
         }
         crate::merge(found)
     }
@@ -195,33 +252,37 @@ impl Table {
     /// Returns the column of the message if the header is quoted. Some writers of such tables do not double the quotes
     /// in a message, so the cells after it must be counted from the end.
     fn quoted_message_column(&self) -> Option<usize> {
-        let is_message = |column: &Column| is_one_of(last_word(&column.name), MESSAGE_NAMES);
+        let is_message =
+            |column: &Column| is_one_of(last_word(&column.name), MESSAGE_NAMES) && !is_secret_name(&column.name);
         let is_quoted = self.header.starts_with(b"\"");
         self.columns.iter().position(is_message).filter(|_| is_quoted)
     }
 
-    /// Finds the secrets after the column `message` in a line that ends a row of quoted cells.
-    fn find_from_end(&self, text: Text<'_>, line: Span, message: usize, found: &mut Vec<Span>) {
-        let content = text.get(&line).trim_ascii_end();
-        let Some(mut rest) = content.strip_suffix(b"\"").filter(|_| !self.is_header(content)) else {
-            return;
-        };
-        let separator = [b'"', self.separator, b'"'];
-        for column in self.columns[message + 1..].iter().rev() {
-            let Some(end) = memchr::memmem::rfind(rest, &separator) else {
-                return;
-            };
-            let cell = line.start + end + separator.len()..line.start + rest.len();
-            found.extend(is_secret_cell(column, text.get(&cell)).then_some(cell));
-            rest = &rest[..end];
-        }
+    /// Finds the secrets after the column `message`, and returns the cells that it has counted, the last one first.
+    fn find_from_end(&self, text: Text<'_>, row: &Span, message: usize, found: &mut Vec<Span>) -> Vec<Span> {
+        let columns = &self.columns[message + 1..];
+        let cells = split_row_from_end(text, row, self.separator, columns.len());
+        let secrets = columns.iter().rev().zip(&cells);
+        let secrets = secrets.filter(|(column, cell)| is_secret_cell(column, text.get(cell)));
+        found.extend(secrets.map(|(_, cell)| cell.clone()));
+        cells
+    }
+
+    /// Returns whether the quotes of the message alone have split a row, so that `last_cells` are the right ones.
+    fn is_only_split_at(&self, message: usize, text: Text<'_>, cells: &[Span], last_cells: &[Span]) -> bool {
+        let is_complete = message + 1 + last_cells.len() == self.columns.len();
+        let has_quote = |cell: &Span| text.get(cell).contains(&b'"');
+        let first_bare = cells.iter().position(|cell| has_bare_quote(text, cell));
+        let opens_message = first_bare == Some(message) && text.at(cells[message].start) == b'"';
+        is_complete && opens_message && !last_cells.iter().any(has_quote)
     }
 
     fn is_header(&self, line: &[u8]) -> bool {
         line.ends_with(self.header.trim_ascii_end()) && line.len() <= self.header.len() + 3
     }
 
-    fn find_in_row(&self, text: Text<'_>, start: usize, mut cells: Vec<Span>, found: &mut Vec<Span>) {
+    /// Finds the secrets in the first `width` columns. If those are not all, the excess cells belong to later ones.
+    fn find_in_row(&self, text: Text<'_>, start: usize, mut cells: Vec<Span>, width: usize, found: &mut Vec<Span>) {
         // Some writers leave out empty cells at the end. A line with far fewer is no row, but part of a stack trace.
         if cells.len() * 2 <= self.columns.len() {
             return;
@@ -231,21 +292,13 @@ impl Table {
         }
         let last = self.columns.last().map_or("", |column| &column.name);
         // Without a message to take them, further cells may come from separators in the secret.
-        let excess = if is_one_of(last.as_bytes(), MESSAGE_NAMES) {
+        let excess = if width < self.columns.len() || is_one_of(last.as_bytes(), MESSAGE_NAMES) {
             0
         } else {
             cells.len().saturating_sub(self.columns.len())
         };
         let is_aligned = self.separator == b' ' && self.header.windows(2).any(|pair| pair == b"  ");
-        // After a message whose quotes split it, `find_from_end` finds the right cells.
-        let ends_quoted = cells.last().is_some_and(|cell| text.at(cell.end) == b'"');
-        let is_unclosed = |cell: &Span| text.at(cell.start) == b'"' && text.at(cell.end) != b'"';
-        let is_split = |column: &usize| ends_quoted && cells.get(*column).is_some_and(is_unclosed);
-        let split_message = self.quoted_message_column().filter(is_split);
-        for (index, column) in self.columns[..split_message.unwrap_or(self.columns.len())]
-            .iter()
-            .enumerate()
-        {
+        for (index, column) in self.columns[..width].iter().enumerate() {
             let below_name = cells
                 .iter()
                 .find(|cell| is_aligned && cell.start == start + column.offset);
@@ -324,6 +377,43 @@ mod tests {
             let expected = String::from_iter(parts.map(|(n, part)| if n % 2 == 1 { "[redacted]" } else { part }));
             assert_eq!(redact(&sample.replace(['«', '»'], "")), expected);
             assert_eq!(redact(&expected), expected, "second pass");
+        }
+    }
+
+    #[test]
+    fn a_secret_column_is_found_beside_bare_quotes() {
+        for sample in [
+            "'message','password','status','user'\n'user 'bob' left','«plum»',200,'ann'\n",
+            "'message', 'password'\n'user 'bob' left', '«plum»'\n",
+            "'message','password','note'\n'user 'bob' left','«plum»'\n",
+            "'time','event','message','password'\n'1','login','a\n'b' c\nd','«plum»'\n",
+            "'time','id','message','password'\n'1','2','a 'b\n'','«plum»'\n",
+            "'password','message','level'\n'«plum»','sent {'a':'b','c':'d'}','error'\n",
+            "'message','user','password'\r\n'user 'bob' left','ann','«plum»'\r\n",
+            // These are well-formed.
+            "'time','message','status','password'\n'1','left',200,'«plum»'\n",
+            "'time','message','user','password'\n'1','left','ann'\n",
+            "'message','password','note'\n'left','«plum»','[''a'',''b'']'\n",
+        ] {
+            let sample = sample.replace('\'', "\"");
+            let parts = sample.split(['«', '»']).enumerate();
+            let expected = String::from_iter(parts.map(|(n, part)| if n % 2 == 1 { "[redacted]" } else { part }));
+            let redacted = redact(&sample.replace(['«', '»'], ""));
+            assert_eq!(redacted, expected);
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_row_loses_more_than_its_secret() {
+        for sample in [
+            "'time','message','password','reply'\n'1','user 'bob' left','plum','{'e':'f','g':'h'}'\n",
+            "'time','message','password','reply'\n'1','a\n'b' c','plum','{'e':'f','g':'h'}'\n",
+            "'time','message','password','note'\n'1','user 'bob' left','plum'\n",
+            "'message','user','password'\n'a\nb 'c'','ann','plum'plum'\n",
+            "'time','message','password','status'\n'1','a\n'b' c\nd','plum',200\n",
+        ] {
+            let redacted = redact(&sample.replace('\'', "\""));
+            assert!(!redacted.contains("plum"), "{redacted}");
         }
     }
 
