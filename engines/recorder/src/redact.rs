@@ -3,9 +3,9 @@
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
 use qd_core::{Record, RecordBuilder, Value};
-use qd_redact::{KeyLines, MARKER, Redactor, is_secret_field, is_secret_name, replace_text};
+use qd_redact::{KeyLines, MARKER, Redactor, StatementLines, is_secret_field, is_secret_name, replace_text};
 
-/// Maximum number of sources that are tracked as being inside a PEM block.
+/// Maximum number of sources that are tracked as being inside a PEM block, or inside a statement.
 const MAX_OPEN_BLOCKS: usize = 256;
 
 /// A shorter secret is redacted in a field only if it is the whole value.
@@ -31,11 +31,17 @@ fn without_marked_secrets(record: &Record) -> Option<Record> {
         Some(start.parse().ok()?..end.parse().ok()?).filter(|span: &Range<usize>| body.get(span.clone()).is_some())
     };
     let spans = qd_redact::merge(marks.split(',').filter_map(parse).collect());
+    Some(without_spans(record, &spans))
+}
+
+/// Redacts sorted, disjoint spans of a record's body, also where a field repeats them.
+fn without_spans(record: &Record, spans: &[Range<usize>]) -> Record {
+    let body = record.body();
     let mut secrets = Vec::from_iter(spans.iter().map(|span| body[span.clone()].to_owned()));
     // The fields of a line of JSON are decoded.
     let decode = |secret: &String| serde_json::from_str::<String>(&format!("\"{secret}\"")).ok();
     secrets.extend(Vec::from_iter(secrets.iter().filter_map(decode)));
-    let mut new = start_copy(record, replace_text(body, &spans));
+    let mut new = start_copy(record, replace_text(body, spans));
     for (name, value) in record.fields().iter().filter(|(name, _)| &**name != SECRET_SPANS_FIELD) {
         let redacted = match value {
             Value::Str(text) => Value::from(without_texts(text, &secrets)),
@@ -43,7 +49,7 @@ fn without_marked_secrets(record: &Record) -> Option<Record> {
         };
         new = new.field(name.clone(), redacted);
     }
-    Some(new.finish())
+    new.finish()
 }
 
 fn without_texts(text: &str, secrets: &[String]) -> String {
@@ -179,10 +185,11 @@ fn rebuild(record: &Record, body: Cow<'_, str>, field: impl Fn(&str, &Value) -> 
     new.finish()
 }
 
-/// Redacts a sequence of records, in which a logged private key has one record per line.
+/// Redacts a sequence of records, in which a private key or an SQL statement has one record per line.
 #[derive(Debug, Default)]
 pub struct RecordRedactor {
     open_blocks: BTreeMap<String, KeyLines>,
+    open_statements: BTreeMap<String, StatementLines>,
 }
 
 impl RecordRedactor {
@@ -190,6 +197,8 @@ impl RecordRedactor {
     pub fn redact(&mut self, rules: &Redaction, record: &Record) -> Record {
         let unmarked = without_marked_secrets(record);
         let record = unmarked.as_ref().unwrap_or(record);
+        let continued = self.without_continued_secrets(record);
+        let record = continued.as_ref().unwrap_or(record);
         let (source, body) = (record.source().as_str(), record.body());
         let mut block = self.open_blocks.remove(source).unwrap_or_default();
         let key = block.next_line(body.as_bytes());
@@ -203,6 +212,21 @@ impl RecordRedactor {
         rules.record(&rebuild(record, replace_text(body, &key), |_, value| {
             repeats_body(value).then(|| Value::from(MARKER))
         }))
+    }
+
+    /// Redacts the literals whose keyword is in an earlier record of the same source.
+    fn without_continued_secrets(&mut self, record: &Record) -> Option<Record> {
+        let source = record.source().as_str();
+        let mut statement = self.open_statements.remove(source).unwrap_or_default();
+        let spans = statement.next_line(record.body().as_bytes());
+        if statement.is_open() {
+            // Sources that have ended must not keep new ones out.
+            if self.open_statements.len() == MAX_OPEN_BLOCKS {
+                self.open_statements.pop_first();
+            }
+            self.open_statements.insert(source.to_owned(), statement);
+        }
+        (!spans.is_empty()).then(|| without_spans(record, &spans))
     }
 }
 
@@ -275,6 +299,21 @@ mod tests {
             .finish();
         let kept = RecordRedactor::default().redact(&Redaction::default(), &marked);
         assert_eq!(kept.get("msg"), Some(&Value::from("bad [redacted]")));
+    }
+
+    #[test]
+    fn a_literal_is_redacted_in_the_record_after_its_keyword() {
+        let mut redactor = RecordRedactor::default();
+        let mut redact = |source: &str, line: &str| {
+            let record = Record::build(&SourceId::new(source), Instant::default(), Severity::Info);
+            let record = record.field("message", line.trim()).body(line).finish();
+            redactor.redact(&Redaction::default(), &record)
+        };
+        redact("db", "STATEMENT:  ALTER USER app WITH PASSWORD");
+        assert_eq!(redact("web", "'index.html'").body(), "'index.html'");
+        let kept = redact("db", "\t'plum';");
+        assert_eq!(kept.body(), "\t'[redacted]';");
+        assert_eq!(kept.get("message"), Some(&Value::from("'[redacted]';")));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Secrets that are passed to commands: `--password X`, `mysql -pX`, `curl -u user:X`, and statements of SQL and netrc.
 
 use crate::{
-    Span,
+    Span, continuations,
     names::{NameKind, classify, is_secret_word},
     scan::{
         Text, Word, is_base64, is_blank, is_hex_key, is_newline, is_one_of, is_quote, is_word, looks_generated,
@@ -236,9 +236,10 @@ impl Commands {
             b"BY" | b"by" | b"AS" if std::mem::take(&mut self.in_sql_identification) => {
                 let next_line =
                     Some(text.skip(word.end, |b| b.is_ascii_whitespace())).filter(|at| is_quote(text.at(*at)));
-                let at = next_argument(text, word)
-                    .or(next_line)
-                    .filter(|at| !text.has(*at, "password "))?;
+                let at = next_argument(text, word).or(next_line)?;
+                if continuations::precedes_literal(text.rest(at)) {
+                    return None;
+                }
                 return (word.bytes != b"by" || is_quote(text.at(at))).then(|| secret_at(text, at))?;
             }
             _ => {}

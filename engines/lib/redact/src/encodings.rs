@@ -53,6 +53,10 @@ fn escape(text: Text<'_>, at: usize, is_csv: bool) -> Option<(usize, Option<u8>)
         (b'\\', b'r') => (2, b'\r'),
         (b'\\', b't') => (2, b'\t'),
         (b'\\', byte @ (b'"' | b'\'' | b'\\' | b'/')) => (2, byte),
+        // rsyslog writes control characters in octal.
+        (b'#', b'0') if text.has(at, "#011") => (4, b'\t'),
+        (b'#', b'0') if text.has(at, "#012") => (4, b'\n'),
+        (b'#', b'0') if text.has(at, "#015") => (4, b'\r'),
         (b'"', b'"') if is_csv => (2, b'"'),
         (b'&', _) => ENTITIES
             .iter()
@@ -78,12 +82,12 @@ pub(crate) fn unescape(bytes: &[u8]) -> Vec<u8> {
     decoded
 }
 
-/// Handles percent-encoding, backslash escapes, XML entities, CSV quotes and colours in the line at `start`.
+/// Handles percent-encoding, the escapes of C and rsyslog, XML entities, CSV quotes and colours in the line at `start`.
 fn find_escaped(text: Text<'_>, start: usize, found: &mut Vec<Span>, inner: Finder<'_>) {
     let line = text.rest(start);
     let is_csv = memchr::memchr_iter(b'"', line)
         .any(|at| text.at(start + at + 1) == b'"' && text.at(start + at + 2).is_ascii_alphanumeric());
-    let mut candidates = memchr::memchr3_iter(b'%', b'\\', b'&', line).chain(memchr::memchr_iter(0x1b, line));
+    let mut candidates = memchr::memchr3_iter(b'%', b'\\', b'&', line).chain(memchr::memchr2_iter(0x1b, b'#', line));
     if !is_csv && !candidates.any(|at| escape(text, start + at, false).is_some()) {
         return;
     }

@@ -349,6 +349,14 @@ fn listed_value(text: Text<'_>, word: &Word<'_>, name_end: usize) -> Option<Span
 
 /// Returns a value that only blanks or a comma separate from its name.
 fn juxtaposed(text: Text<'_>, word: &Word<'_>, kind: NameKind, name_end: usize) -> Option<Span> {
+    // SQL needs no blank before a literal. In lower case, it is rather the apostrophe of a sentence.
+    let follows_blank = text.before(word.start).is_ascii_whitespace();
+    if word.bytes == b"PASSWORD" && follows_blank && text.at(word.end) == b'\'' {
+        let literal = values::quoted(text, word.end);
+        if text.at(literal.start).is_ascii_alphanumeric() && text.at(literal.end) == b'\'' {
+            return Some(literal);
+        }
+    }
     if name_end > word.end || text.at(name_end) == b',' {
         return listed_value(text, word, name_end);
     }
@@ -363,9 +371,15 @@ fn juxtaposed(text: Text<'_>, word: &Word<'_>, kind: NameKind, name_end: usize) 
     if is_one_of(word.bytes, "passwd pass pwd sshpass") {
         return Some(values::word(text, at)).filter(|value| looks_random(text.get(value)));
     }
+    let is_password = kind == NameKind::Password;
+    if is_password && !is_quote(text.at(at)) {
+        let literal = values::sql_literal(text, at).filter(|literal| text.at(literal.start) > b' ');
+        if literal.is_some() {
+            return literal;
+        }
+    }
     at = after_string_prefix(text, at);
     let is_column = at > name_end + 1 || text.at(name_end) == b'\t';
-    let is_password = kind == NameKind::Password;
     if is_quote(text.at(at)) {
         let is_setting = is_password
             || word.previous.is_empty()
@@ -373,10 +387,6 @@ fn juxtaposed(text: Text<'_>, word: &Word<'_>, kind: NameKind, name_end: usize) 
             || word.previous.starts_with(b"hmac-");
         let is_secret = is_setting && text.at(at + 1) > b' ' && !is_parser_token(text, word, at);
         return is_secret.then(|| values::quoted(text, at));
-    }
-    // PostgreSQL's dollar quotes.
-    if is_password && text.has(at, "$$") {
-        return Some(at + 2..text.skip(at + 2, |b| b != b'$' && !is_newline(b)));
     }
     let connective = ["is generated for root@localhost: ", "is: ", "is ", "0 ", "7 "]
         .iter()

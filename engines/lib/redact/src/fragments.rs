@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use memchr::memmem;
 
-use crate::{Redactor, Span, clip, scan::Text};
+use crate::{Redactor, Span, clip, continuations, scan::Text};
 
 /// The least length at which a runtime splits a line. That is conmon's; Docker and containerd split at 16 KiB.
 const MIN_SPLIT_BYTES: usize = 8000;
@@ -78,21 +78,30 @@ pub(crate) fn fragment(line: &[u8]) -> Option<Fragment<'_>> {
     }
 }
 
-/// Returns whether a line is a record that may hold only a part of what a program wrote.
-#[must_use]
-pub fn may_be_fragment(line: &[u8]) -> bool {
-    fragment(line).is_some()
+/// Returns the span of a line that the program wrote, which is all of it unless it is a container runtime's record.
+pub(crate) fn payload(line: &[u8]) -> Span {
+    fragment(line).map_or(0..line.len(), |fragment| fragment.text)
 }
 
-/// Returns the secrets of the split lines in a text. The spans are unsorted.
+/// Returns whether a line may hold only a part of what a program wrote: it is a container runtime's record, or starts
+/// like the rest of an SQL statement.
+#[must_use]
+pub fn may_be_fragment(line: &[u8]) -> bool {
+    fragment(line).is_some() || continuations::may_continue(line)
+}
+
+/// Returns the secrets of the split lines and statements in a text. The spans are unsorted.
 pub(crate) fn find(bytes: &[u8], redactor: &Redactor) -> Vec<Span> {
     let (text, mut found) = (Text(bytes), Vec::new());
     let mut open = HashMap::<&[u8], Vec<Span>>::new();
+    let mut payloads = Vec::new();
     for line in text.lines(0) {
         let Some(fragment) = fragment(text.get(&line)) else {
+            payloads.push(line);
             continue;
         };
         let part = line.start + fragment.text.start..line.start + fragment.text.end;
+        payloads.push(part.clone());
         if fragment.is_partial {
             open.entry(fragment.writer).or_default().push(part);
         } else if let Some(mut parts) = open.remove(fragment.writer) {
@@ -100,6 +109,7 @@ pub(crate) fn find(bytes: &[u8], redactor: &Redactor) -> Vec<Span> {
             find_in_parts(text, &parts, redactor, &mut found);
         }
     }
+    continuations::find(text, payloads.into_iter(), &mut found);
     for parts in open.values() {
         find_in_parts(text, parts, redactor, &mut found);
         // Only the missing rest may show that the last word is a secret, as the `@` after a URL's password does.

@@ -7,6 +7,7 @@
 mod blocks;
 mod calls;
 mod commands;
+mod continuations;
 mod encodings;
 mod entries;
 pub mod escapes;
@@ -44,6 +45,7 @@ use std::{
 use regex::{Regex, RegexBuilder};
 
 pub use blocks::KeyLines;
+pub use continuations::StatementLines;
 pub use fragments::may_be_fragment;
 use frames::FrameScope;
 use known::KnownValues;
@@ -159,7 +161,8 @@ impl Redactor {
     }
 
     /// Returns the sorted, disjoint ranges of the secrets that a line of a log does not reveal by itself: the secret
-    /// columns of `table`, and the secrets in lines that a container runtime has split.
+    /// columns of `table`, the secrets in lines that a container runtime has split, and literals whose keyword is on an
+    /// earlier line.
     #[must_use]
     pub fn find_in_context(&self, lines: &[u8], table: Option<&Table>) -> Vec<Range<usize>> {
         let mut found = fragments::find(lines, self);
@@ -170,6 +173,7 @@ impl Redactor {
 
     fn find_nested(&self, text: &[u8], depth: usize) -> Vec<Span> {
         let mut found = scan::find(text);
+        continuations::find(scan::Text(text), scan::Text(text).lines(0), &mut found);
         prefixes::find(scan::Text(text), &mut found);
         frames::find(scan::Text(text), self.frame_scope, &mut found);
         if self.has_known_values {

@@ -3,7 +3,7 @@
 //! Many rules depend on the start or the indentation of a line, so such lines are scanned again without their prefixes.
 
 use crate::{
-    Span, clip, merge,
+    Span, clip, continuations, merge,
     scan::{self, Text, is_blank, is_one_of, is_quote, is_word},
 };
 
@@ -34,6 +34,7 @@ fn scan_contents(text: Text<'_>, contents: &mut Vec<Span>, found: &mut Vec<Span>
     }
     let joined = Vec::from_iter(contents.iter().map(|line| text.get(line))).join(&b'\n');
     let mut secrets = scan::find(&joined);
+    continuations::find(Text(&joined), Text(&joined).lines(0), &mut secrets);
     secrets.retain(|span| !span.is_empty());
     let (secrets, mut at) = (merge(secrets), 0);
     for line in contents.drain(..) {

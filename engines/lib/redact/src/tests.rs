@@ -1,3 +1,4 @@
+mod continuations;
 mod wrapping;
 
 use std::{io::Write as _, sync::atomic::Ordering};

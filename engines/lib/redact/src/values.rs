@@ -9,6 +9,8 @@ use crate::{
 const MAX_LOOKAHEAD: usize = 64;
 /// Maximum length of a here-document, in bytes.
 pub(crate) const MAX_HERE_DOCUMENT: usize = 1024;
+/// The distance within which dollar quotes must close, in bytes. It keeps the scan linear.
+const MAX_DOLLAR_QUOTED: usize = 1024;
 /// Switches, empty values, and the names of types and algorithms.
 const KEYWORDS: &str = "true false yes no on off null none nil undefined (null (none (hidden string str &str \
     sha1 sha256 sha512";
@@ -55,6 +57,30 @@ pub(crate) fn quoted(text: Text<'_>, open: usize) -> Span {
             byte if byte == quote || is_newline(byte) => return start..at,
             _ => 1,
         };
+    }
+}
+
+/// Returns the inside of the string of SQL that starts at `at`: `'…'`, `"…"`, `E'…'`, `N'…'`, `U&'…'` or `$tag$…$tag$`.
+pub(crate) fn sql_literal(text: Text<'_>, at: usize) -> Option<Span> {
+    match (text.at(at).to_ascii_uppercase(), text.at(at + 1)) {
+        (b'\'' | b'"', _) => Some(quoted(text, at)),
+        (b'E' | b'N', b'\'') => Some(quoted(text, at + 1)),
+        (b'U', b'&') if text.at(at + 2) == b'\'' => Some(quoted(text, at + 2)),
+        (b'$', _) => dollar_quoted(text, at),
+        _ => None,
+    }
+}
+
+/// Returns the inside of PostgreSQL's dollar quotes. Unclosed ones with a tag are rather variables, as in `$a$b`.
+fn dollar_quoted(text: Text<'_>, open: usize) -> Option<Span> {
+    let is_tag = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let start = text.until(open + MAX_LOOKAHEAD).skip(open + 1, is_tag) + 1;
+    let delimiter = (text.before(start) == b'$').then_some(text.get(&(open..start)))?;
+    let line_end = |text: Text<'_>| text.skip(start, |byte| !is_newline(byte));
+    let near = text.get(&(start..line_end(text.until(start + MAX_DOLLAR_QUOTED))));
+    match memchr::memmem::find(near, delimiter) {
+        Some(length) => Some(start..start + length),
+        None => (delimiter == b"$$").then(|| start..line_end(text)),
     }
 }
 
