@@ -2,7 +2,7 @@
 //!
 //! Only `","` separates their cells, and a quote at the end of a line closes only the last column.
 
-use memchr::{memchr_iter, memmem};
+use memchr::{memchr_iter, memchr2, memmem};
 
 use super::csv::{Cell, Cells};
 
@@ -27,9 +27,17 @@ pub(super) fn cells(line: &[u8], delimiter: u8, width: usize) -> Cells {
 /// Joins the excess cells into which a text such as a JSON object was split. Its first part has an odd number of quotes.
 fn join_parts(line: &[u8], row: Cells, width: usize) -> Cells {
     let (mut excess, mut is_in_text) = (row.len().saturating_sub(width), false);
+    let has_odd_quotes = |part: &Cell| memchr_iter(b'"', &line[part.span.clone()]).count() % 2 == 1;
+    // A stray quote, as in `5" disk`, may precede the cell that was split.
+    let opens_json = |part: &Cell| has_odd_quotes(part) && memchr2(b'{', b'[', &line[part.span.clone()]).is_some();
+    let has_json = row.iter().any(opens_json);
     let mut joined = Cells::new();
     for part in row {
-        let has_odd_quotes = memchr_iter(b'"', &line[part.span.clone()]).count() % 2 == 1;
+        let toggles_text = if has_json && !is_in_text {
+            opens_json(&part)
+        } else {
+            has_odd_quotes(&part)
+        };
         match joined.last_mut() {
             Some(cell) if is_in_text && excess > 0 => {
                 (cell.span.end, cell.is_open) = (part.span.end, part.is_open);
@@ -37,7 +45,7 @@ fn join_parts(line: &[u8], row: Cells, width: usize) -> Cells {
             }
             _ => joined.push(part),
         }
-        is_in_text ^= has_odd_quotes;
+        is_in_text ^= toggles_text;
     }
     joined
 }

@@ -91,9 +91,10 @@ fn after_pairs(line: &[u8]) -> Option<StampMatch> {
         start += length;
     }
     let found = (start > 0).then(|| at_word(line, 0, start))??;
-    // A date in a message may precede the word `error`, but hardly one in brackets.
-    let mut brackets = line[found.end..].split(|c| *c == b'[').skip(1);
-    let has_level = brackets.any(|text| text.split(|c| *c == b']').next().and_then(level::word).is_some());
+    // A date in a message may precede the word `error`, but hardly a word of its own in brackets.
+    let words = line[found.end..].split(|c| matches!(c, b' ' | b']'));
+    let mut bracketed = words.filter_map(|word| word.strip_prefix(b"["));
+    let has_level = bracketed.any(|word| level::word(word).is_some());
     (!found.stamp.is_weak && has_level).then_some(found)
 }
 

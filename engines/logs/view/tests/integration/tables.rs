@@ -196,6 +196,16 @@ fn only_the_cell_with_an_open_quote_takes_the_excess() {
 }
 
 #[test]
+fn a_stray_quote_does_not_take_the_cells_before_json() {
+    let row = r#""2027-01-02T10:00:00Z","disk 5" full","error","{"e":"f","g":"h"}""#;
+    let log = Log::new(format!(
+        "\"time\",\"message\",\"level\",\"reply\"\n{}",
+        format!("{row}\n").repeat(3)
+    ));
+    assert_eq!(log.sql("select distinct level, body from log"), ["error|disk 5\" full"]);
+}
+
+#[test]
 fn short_rows_do_not_make_quotes_bare() {
     let rows = [
         "\"said \"\"hi\"\"\",\"bob\"",
