@@ -5,6 +5,7 @@ use std::{os::fd::BorrowedFd, sync::Arc, time::Instant};
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
 use qd_mux::{Action, Mode, PaneId};
+use qd_plugin_protocol::session::PluginHandle;
 use qd_search_source::Source;
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
@@ -235,7 +236,7 @@ pub trait Pane {
     }
 
     /// Returns the zellij plugin that the pane runs.
-    fn plugin(&self) -> Option<&qd_plugin::Plugin> {
+    fn plugin(&self) -> Option<&dyn PluginHandle> {
         None
     }
 

@@ -49,7 +49,7 @@ pub(crate) enum Purpose {
     /// Runs the chosen command. One that starts with `:` is put on the command line instead.
     Offer,
     /// Grants or denies the permissions that plugins wait for.
-    Permissions(qd_plugin::PermissionRequest),
+    Permissions(qd_plugin_protocol::session::PermissionRequest),
 }
 
 impl Purpose {

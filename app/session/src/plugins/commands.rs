@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_mux::{Action, Invocation, Model, PaneId, PanePosition, PaneSpec};
-use qd_plugin::{InputMode, PaneContent, Placement};
+use qd_plugin_protocol::session::{InputMode, PaneContent, Placement};
 
 use super::{Plugins, is_selectable, state::MODES};
 use crate::{

@@ -44,7 +44,7 @@ pub(super) fn delete_grants(location: &str, settings: &Settings) -> Result<Vec<P
         .map(qd_os::path::expand)
         .filter(|path| path.is_absolute());
     let path = path.map(|path| files::with_path(&path, Path::canonicalize).unwrap_or(path));
-    let name = qd_plugin::plugin_name(location);
+    let name = qd_plugin_protocol::location::plugin_name(location);
     let mut grants = grants(settings)?;
     grants.retain(|grant| {
         path.as_ref()

@@ -1,7 +1,10 @@
 //! Finds the running instances of a plugin, decides whether to start another, and lists and revokes permissions.
 
 use qd_mux::{LaunchMode, Model, PaneId, PaneSpec, PluginMessage};
-use qd_plugin::same_location;
+use qd_plugin_protocol::{
+    location::{plugin_name, same_location},
+    session::PluginHandle,
+};
 
 use super::{
     Plugins,
@@ -113,7 +116,7 @@ pub(crate) fn list(model: &Model, panes: &Panes, settings: &Settings) -> Result<
         } else {
             "pane"
         };
-        let state = match plugin(pane, panes).map(qd_plugin::Plugin::permission_request) {
+        let state = match plugin(pane, panes).map(PluginHandle::permission_request) {
             None => "stopped",
             Some(Some(_)) => "prompting",
             Some(None) => "running",
@@ -136,8 +139,8 @@ pub(crate) fn revoke(name: &str, panes: &Panes, settings: &Settings) -> Result<V
     let paths = delete_grants(revoked, settings)?;
     // It may have been started under another location.
     let is_affected = |pane: &PaneId| {
-        let name = qd_plugin::plugin_name(location(*pane, panes));
-        name == qd_plugin::plugin_name(revoked) || paths.iter().any(|path| path.file_stem() == Some(name.as_ref()))
+        let name = plugin_name(location(*pane, panes));
+        name == plugin_name(revoked) || paths.iter().any(|path| path.file_stem() == Some(name.as_ref()))
     };
     Ok(panes.plugins().filter(is_affected).collect())
 }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use qd_mux::{Action, Effect, Model, PaneId};
-use qd_plugin::{Notification, PermissionRequest, Plugin, SessionState};
+use qd_plugin_protocol::session::{Notification, PermissionRequest, PluginHandle, SessionState};
 
 use crate::{
     chrome::{Chrome, Level},
@@ -51,11 +51,11 @@ pub(crate) struct Plugins {
 }
 
 /// Returns the plugin in a pane, unless it has stopped.
-pub(crate) fn plugin(pane: PaneId, panes: &Panes) -> Option<&Plugin> {
+pub(crate) fn plugin(pane: PaneId, panes: &Panes) -> Option<&dyn PluginHandle> {
     panes.get(pane).filter(|slot| slot.is_alive())?.pane().plugin()
 }
 
-fn running(panes: &Panes) -> impl Iterator<Item = (PaneId, &Plugin)> {
+fn running(panes: &Panes) -> impl Iterator<Item = (PaneId, &dyn PluginHandle)> {
     panes.plugins().filter_map(|pane| Some((pane, plugin(pane, panes)?)))
 }
 
@@ -65,7 +65,7 @@ fn location(pane: PaneId, panes: &Panes) -> &str {
 }
 
 fn is_selectable(pane: PaneId, model: &Model, panes: &Panes) -> bool {
-    !model.is_bar(pane) && plugin(pane, panes).is_none_or(Plugin::is_selectable)
+    !model.is_bar(pane) && plugin(pane, panes).is_none_or(PluginHandle::is_selectable)
 }
 
 /// Returns the action that moves the focus past a plugin that refuses it, or closes a tab that has only such plugins.

@@ -1,7 +1,7 @@
 //! Delivers messages to plugins. A command that sent some gets its reply when they have been handled.
 
 use qd_mux::{PaneId, PaneSpec, PluginMessage};
-use qd_plugin::{PipeMessage, PipeSource};
+use qd_plugin_protocol::session::{PipeMessage, PipeSource, PluginHandle};
 use qd_proto::ActionReply;
 
 use super::{Plugins, plugin};
@@ -85,7 +85,7 @@ impl Plugins {
     pub(crate) fn answer_pipes(&mut self, panes: &Panes, clients: &mut Clients) {
         for (client, mut pipe) in std::mem::take(&mut self.pipes) {
             let can_respond =
-                |plugin: &qd_plugin::Plugin| clients.last_typist().is_some() || plugin.permission_request().is_none();
+                |plugin: &dyn PluginHandle| clients.last_typist().is_some() || plugin.permission_request().is_none();
             pipe.receivers
                 .retain(|pane| plugin(*pane, panes).is_some_and(can_respond));
             if pipe.is_waiting && pipe.receivers.is_empty() {

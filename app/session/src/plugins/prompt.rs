@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use qd_frame::Frame;
 use qd_mux::{Model, PaneId};
-use qd_plugin::PermissionRequest;
+use qd_plugin_protocol::session::{PermissionRequest, PluginHandle};
 use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
 use qd_ui::{Confirm, ConfirmKind, Outcome, Overlay, ResolvedTheme, Submit};
 
@@ -155,7 +155,7 @@ impl Plugins {
         model: &Model,
         panes: &Panes,
     ) -> Vec<PaneId> {
-        let is_waiting = |plugin: &qd_plugin::Plugin| plugin.permission_request().as_ref() == Some(request);
+        let is_waiting = |plugin: &dyn PluginHandle| plugin.permission_request().as_ref() == Some(request);
         let mut bars = Vec::new();
         for (pane, plugin) in Vec::from_iter(running(panes).filter(|(_, plugin)| is_waiting(plugin))) {
             if is_waiting(plugin) {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_mux::PaneId;
-use qd_plugin::{PaneInfo, SessionInfo, TabInfo};
+use qd_plugin_protocol::session::{PaneInfo, SessionInfo, TabInfo};
 use qd_proto::{ClientMsg, Purpose, ServerMsg};
 use qd_sockets::{SocketDir, check_name, greet};
 

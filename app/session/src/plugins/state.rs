@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_mux::{Action, Keymap, Mode, Model, PaneId, Tab, TabId};
-use qd_plugin::{InputMode, KeyBinding, ModeInfo, PaneInfo, SessionState, TabInfo};
+use qd_plugin_protocol::session::{InputMode, KeyBinding, ModeInfo, PaneInfo, SessionState, TabInfo};
 use qd_tty::{Chord, Key, Mods};
 
 use super::{Plugins, is_selectable, plugin, running};

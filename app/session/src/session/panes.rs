@@ -651,7 +651,8 @@ impl Session {
         let text = &text.replace("\x1b[201~", "\\x1b[201~");
         self.chrome.buffers().push(text);
         self.clients.copy(text, &self.settings);
-        self.plugins.notify(&qd_plugin::Notification::Copied, &self.panes);
+        self.plugins
+            .notify(&qd_plugin_protocol::session::Notification::Copied, &self.panes);
         self.chrome.toast(Level::Info, qd_pane::copied_message(text));
     }
 

@@ -6,7 +6,7 @@ use qd_mux::{
     Action, Arrange, Extension, Invocation, LaunchMode, OpenRequest, PaneId, PanePosition, PaneSpec, PluginOp,
     SessionOp, Target,
 };
-use qd_plugin::{Command, PermissionRequest, Plugin, Response};
+use qd_plugin_protocol::session::{Command, PermissionRequest, PluginHandle, Response};
 use qd_proto::CreateMode;
 
 use super::Session;
@@ -29,7 +29,7 @@ impl Session {
         let (ids, mut responses) = (Vec::from_iter(self.panes.plugins()), Vec::new());
         for &pane in &ids {
             let plugin = self.panes.pane(pane).and_then(|pane| pane.plugin());
-            for request in plugin.map(Plugin::take_requests).unwrap_or_default() {
+            for request in plugin.map(PluginHandle::take_requests).unwrap_or_default() {
                 // A command runs in the view of the client that shows the plugin.
                 let client = self.clients.viewer_of(pane, &self.model);
                 self.select_client(client);

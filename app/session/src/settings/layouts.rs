@@ -150,6 +150,6 @@ pub(crate) fn is_installed(location: &str) -> bool {
     // Other locations are looked for in the plugin directories, of which this is the first.
     let in_home = || qd_os::xdg::DATA.find().unwrap_or_default().join("quarterdeck/plugins");
     let location = location.to_owned();
-    let find = move |_: &Path| Ok(qd_plugin::is_installed(&location, Path::new("/")));
+    let find = move |_: &Path| Ok(qd_plugin_protocol::location::is_installed(&location, Path::new("/")));
     files::with_path(path.unwrap_or_else(in_home), find).unwrap_or(false)
 }

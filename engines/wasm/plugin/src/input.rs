@@ -1,9 +1,12 @@
 //! Keys, mouse events and pipe messages in zellij's encoding.
 
-use qd_plugin_protocol::{self as protocol, EventType, Pair};
+use qd_plugin_protocol::{
+    self as protocol, EventType, Pair,
+    session::{PipeMessage, PipeSource},
+};
 use qd_tty::{Chord, InputEvent, Key, KeyKind, Mods, MouseButton, MouseKind};
 
-use crate::{PipeMessage, PipeSource, mailbox::Delivery};
+use crate::mailbox::Delivery;
 
 pub(crate) fn key(chord: Chord) -> Option<protocol::Key> {
     use Key::*;

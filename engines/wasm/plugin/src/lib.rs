@@ -1,8 +1,8 @@
 //! Runs zellij's WebAssembly plugins, unmodified.
 //!
-//! A [`Plugin`] runs on a thread of its own, and none of its methods blocks. The session supplies a [`SessionState`],
-//! executes [`Request`]s and answers [`PermissionRequest`]s; the pane supplies input and draws the [`Picture`].
-//! Only starting a plugin needs the feature `host`, which links wasmtime.
+//! A [`Plugin`] runs on a thread of its own, and none of its methods blocks. Its pane supplies input and draws the
+//! [`Picture`]. The session uses it only as a [`PluginHandle`](qd_plugin_protocol::session::PluginHandle), to supply its
+//! state, execute the plugin's commands and answer its requests for permissions.
 //!
 //! # Permissions
 //!
@@ -25,19 +25,10 @@
 //! `{"version":1,"path":"…","sha256":"…","permissions":["RunCommands"]}`. A file with another version or another
 //! `sha256` than the plugin's content grants nothing. Deleting it revokes the grants from the next run on.
 
-#[cfg(feature = "host")]
 mod host;
 mod input;
-mod location;
-#[cfg_attr(not(feature = "host"), expect(dead_code, reason = "the host is its other user"))]
 mod mailbox;
 mod plugin;
-mod state;
 
-#[cfg(feature = "host")]
 pub use host::{BACKGROUND, FOREGROUND, ORANGE, PluginConfig, SELECTION};
-pub use location::{is_installed, plugin_name, same_location};
-pub use mailbox::PermissionRequest;
 pub use plugin::{Picture, Plugin};
-pub use qd_plugin_protocol::Permission;
-pub use state::*;

@@ -2,17 +2,19 @@
 
 use std::{
     collections::VecDeque,
-    path::PathBuf,
     sync::{Arc, Weak},
 };
 
 use parking_lot::Mutex;
 use qd_core::Wake;
-use qd_plugin_protocol::{Event, EventType, Message};
+use qd_plugin_protocol::{
+    Event, EventType, Message,
+    session::{Command, PermissionRequest, Request, Responder, Response, SessionState},
+};
 use qd_tty::Size;
 use tokio::sync::{Notify, oneshot};
 
-use crate::{Command, Permission, Picture, Request, Responder, Response, SessionState};
+use crate::Picture;
 
 /// The limit for input and pipe messages. The plugin's own timers and results may fill the queue twice as far.
 pub(crate) const MAX_QUEUED: usize = 2048;
@@ -20,15 +22,6 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// The plugins of this process that may be waiting for an answer.
 pub(crate) static WAITING: Mutex<Vec<Weak<Mailbox>>> = Mutex::new(Vec::new());
-
-/// A question for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PermissionRequest {
-    /// The canonical path of the plugin's file.
-    pub path: PathBuf,
-    /// The permissions that it does not have yet.
-    pub permissions: Vec<Permission>,
-}
 
 /// An encoded message that waits for the plugin.
 pub(crate) enum Delivery {

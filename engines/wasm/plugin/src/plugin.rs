@@ -1,13 +1,16 @@
-//! The session's handle of a plugin.
+//! A running plugin, as its pane and its session use it.
 
 use std::{sync::Arc, time::Duration};
 
 use qd_core::Handle;
-use qd_plugin_protocol::{EventType, Message};
+use qd_plugin_protocol::{
+    EventType, Message,
+    session::{Notification, PermissionRequest, PipeMessage, PipeSource, PluginHandle, Request, SessionState},
+};
 use qd_tty::{Cell, InputEvent, Size};
 
 use crate::{
-    Notification, PermissionRequest, PipeMessage, PipeSource, Request, SessionState, input,
+    input,
     mailbox::{Delivery, Mailbox},
 };
 
@@ -41,16 +44,6 @@ impl Plugin {
         &self.location
     }
 
-    /// Sets the plugin's pane ID, whether it is on screen, and the state. Call it soon after starting the plugin, and
-    /// after every change. It is cheap if the `Arc` is the same as last time.
-    pub fn sync(&self, pane: u32, is_visible: bool, session: &Arc<SessionState>) {
-        let mut state = self.mailbox.state.lock();
-        if state.pane != Some(pane) || state.is_hidden == is_visible || !Arc::ptr_eq(&state.session, session) {
-            (state.pane, state.is_hidden, state.session) = (Some(pane), !is_visible, Arc::clone(session));
-            self.mailbox.changed.notify_one();
-        }
-    }
-
     /// Sets the size at which the plugin renders.
     pub fn resize(&self, size: Size) {
         if std::mem::replace(&mut self.mailbox.state.lock().size, size) != size {
@@ -61,53 +54,6 @@ impl Plugin {
     /// Queues a key, a mouse event or pasted text. Returns false if plugins cannot receive it or it was dropped.
     pub fn input(&self, event: &InputEvent) -> bool {
         input::event(event).is_some_and(|delivery| self.mailbox.offer(delivery))
-    }
-
-    /// Queues a notification if the plugin has subscribed to it.
-    pub fn notify(&self, notification: Notification) {
-        let (kind, clipboard) = match notification {
-            Notification::InputReceived => (EventType::InputReceived, None),
-            Notification::Copied => (EventType::CopyToClipboard, Some(SYSTEM_CLIPBOARD)),
-        };
-        if self.mailbox.state.lock().is_subscribed(kind) {
-            (self.mailbox).offer(Delivery::event(kind, |event| event.clipboard = clipboard));
-        }
-    }
-
-    /// Queues a message, even while the plugin loads. Returns false if the queue is full or the plugin has failed.
-    pub fn pipe(&self, message: PipeMessage) -> bool {
-        let id = match &message.source {
-            PipeSource::Cli(id) => Some(id.clone()),
-            PipeSource::Keybind | PipeSource::Plugin(_) => None,
-        };
-        (self.mailbox).offer(Delivery::Pipe(id, input::pipe(message).encode_to_vec()))
-    }
-
-    /// Takes the commands for the session, in order. The plugin waits until each is answered or dropped.
-    pub fn take_requests(&self) -> Vec<Request> {
-        std::mem::take(&mut self.mailbox.state.lock().requests)
-    }
-
-    /// Returns the question for the user. The plugin is paused until [`Plugin::answer_permissions`].
-    pub fn permission_request(&self) -> Option<PermissionRequest> {
-        Some(self.mailbox.state.lock().prompt.as_ref()?.request.clone())
-    }
-
-    /// Answers the question, also for other panes that ask the same about the same file. A grant is stored; a denial
-    /// lasts until the plugin is restarted.
-    pub fn answer_permissions(&self, is_granted: bool) {
-        self.mailbox.answer_prompt(is_granted);
-    }
-
-    /// Returns whether the plugin reads [`SessionState::sessions`].
-    pub fn wants_sessions(&self) -> bool {
-        let state = self.mailbox.state.lock();
-        state.lists_sessions || state.is_subscribed(EventType::SessionUpdate)
-    }
-
-    /// Returns whether the plugin can take the focus. Bars cannot, but still receive the mouse.
-    pub fn is_selectable(&self) -> bool {
-        !self.mailbox.state.lock().is_unselectable
     }
 
     /// Returns the latest picture, which may have an earlier size.
@@ -126,6 +72,55 @@ impl Plugin {
         (state.failure, state.picture) = (None, None);
         drop(state);
         self.handle.restart();
+    }
+}
+
+impl PluginHandle for Plugin {
+    fn sync(&self, pane: u32, is_visible: bool, session: &Arc<SessionState>) {
+        let mut state = self.mailbox.state.lock();
+        if state.pane != Some(pane) || state.is_hidden == is_visible || !Arc::ptr_eq(&state.session, session) {
+            (state.pane, state.is_hidden, state.session) = (Some(pane), !is_visible, Arc::clone(session));
+            self.mailbox.changed.notify_one();
+        }
+    }
+
+    fn notify(&self, notification: Notification) {
+        let (kind, clipboard) = match notification {
+            Notification::InputReceived => (EventType::InputReceived, None),
+            Notification::Copied => (EventType::CopyToClipboard, Some(SYSTEM_CLIPBOARD)),
+        };
+        if self.mailbox.state.lock().is_subscribed(kind) {
+            (self.mailbox).offer(Delivery::event(kind, |event| event.clipboard = clipboard));
+        }
+    }
+
+    fn pipe(&self, message: PipeMessage) -> bool {
+        let id = match &message.source {
+            PipeSource::Cli(id) => Some(id.clone()),
+            PipeSource::Keybind | PipeSource::Plugin(_) => None,
+        };
+        (self.mailbox).offer(Delivery::Pipe(id, input::pipe(message).encode_to_vec()))
+    }
+
+    fn take_requests(&self) -> Vec<Request> {
+        std::mem::take(&mut self.mailbox.state.lock().requests)
+    }
+
+    fn permission_request(&self) -> Option<PermissionRequest> {
+        Some(self.mailbox.state.lock().prompt.as_ref()?.request.clone())
+    }
+
+    fn answer_permissions(&self, is_granted: bool) {
+        self.mailbox.answer_prompt(is_granted);
+    }
+
+    fn wants_sessions(&self) -> bool {
+        let state = self.mailbox.state.lock();
+        state.lists_sessions || state.is_subscribed(EventType::SessionUpdate)
+    }
+
+    fn is_selectable(&self) -> bool {
+        !self.mailbox.state.lock().is_unselectable
     }
 }
 

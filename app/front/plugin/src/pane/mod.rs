@@ -10,6 +10,7 @@ use qd_pane::{
     unsupported,
 };
 use qd_plugin::{BACKGROUND, FOREGROUND, ORANGE, Picture, Plugin, PluginConfig, SELECTION};
+use qd_plugin_protocol::{location::plugin_name, session::PluginHandle};
 use qd_tty::{Attrs, Cell, Color, CursorShape, InputEvent, Key, KeyEvent, Mods, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
@@ -41,7 +42,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     config.configuration.remove(LOCATION);
     let paths = qd_config::Paths::resolve(&|name| std::env::var(name).ok());
     (config.cwd, config.state_dir, config.size) = (base_dir(spec), paths.state_dir.join("plugins"), context.size);
-    let title = qd_os::text::escape_line(qd_plugin::plugin_name(&config.location));
+    let title = qd_os::text::escape_line(plugin_name(&config.location));
     let plugin = Plugin::start(context.supervisor, config, Arc::clone(&context.wake));
     let plugin = plugin.map_err(|error| Refused(error.to_string()))?;
     context.publish(plugin.engine());
@@ -166,7 +167,7 @@ impl Pane for PluginPane {
         KIND.name
     }
 
-    fn plugin(&self) -> Option<&Plugin> {
+    fn plugin(&self) -> Option<&dyn PluginHandle> {
         Some(&self.plugin)
     }
 

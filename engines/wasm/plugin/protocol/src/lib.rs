@@ -2,9 +2,13 @@
 //!
 //! A `oneof` is declared as optional fields, an enum as a number, and messages of the same shape share one struct.
 //! None of this changes the encoding.
+//!
+//! [`session`] and [`location`] are all that a session knows of plugins, so it does not depend on the host or on wasmtime.
 
+pub mod location;
 mod messages;
 mod names;
+pub mod session;
 
 pub use messages::*;
 pub use names::{CommandName, EventType, Permission};

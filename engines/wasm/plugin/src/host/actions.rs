@@ -1,6 +1,12 @@
 //! Translates a plugin's commands to the session's.
 
-use qd_plugin_protocol::{self as protocol, CommandName, CommandName::*, Envelope, PaneId};
+use qd_plugin_protocol::{
+    self as protocol, CommandName,
+    CommandName::*,
+    Envelope, PaneId,
+    location::same_location,
+    session::{Command, InputMode, PaneContent, PipeMessage, PipeSource, Placement},
+};
 
 use super::{
     error::CommandError,
@@ -8,16 +14,6 @@ use super::{
     keys::DIRECTIONS,
     run::Run,
 };
-use crate::{Command, InputMode, PaneContent, PipeMessage, PipeSource, Placement, same_location};
-
-impl InputMode {
-    /// All modes, indexed by their values.
-    #[rustfmt::skip]
-    const ALL: [Self; 14] = [
-        Self::Normal, Self::Locked, Self::Resize, Self::Pane, Self::Tab, Self::Scroll, Self::EnterSearch, Self::Search,
-        Self::RenameTab, Self::RenamePane, Self::Session, Self::Move, Self::Prompt, Self::Tmux,
-    ];
-}
 
 /// The session's commands for one of the plugin's.
 #[derive(Default)]

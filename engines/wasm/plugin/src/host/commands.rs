@@ -3,12 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_plugin_protocol::{
-    self as protocol, CommandName, CommandName::*, Envelope, EventType, Message, Permission, number_field, single_field,
+    self as protocol, CommandName, CommandName::*, Envelope, EventType, Message, Permission, number_field,
+    session::Response, single_field,
 };
 use tokio::{sync::mpsc::error::TrySendError, task::JoinSet, time::Instant};
 
 use super::{actions, error::CommandError, events, process, run::Run};
-use crate::{Response, input, mailbox::MAX_QUEUED};
+use crate::{input, mailbox::MAX_QUEUED};
 
 /// The version of zellij whose interface the host implements.
 const ZELLIJ_VERSION: &str = "0.45.1";

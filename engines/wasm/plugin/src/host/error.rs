@@ -6,7 +6,7 @@ use std::{io, path::PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     #[error(transparent)]
-    NotFound(#[from] crate::location::NotFoundError),
+    NotFound(#[from] qd_plugin_protocol::location::NotFoundError),
     #[error("cannot load {0}: {1}")]
     Load(PathBuf, String),
     #[error("cannot start the plugin: {0}")]

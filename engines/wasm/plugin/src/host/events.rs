@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use qd_plugin_protocol::{self as protocol, Event, EventType, Message, Pair, PaneId};
+use qd_plugin_protocol::{
+    self as protocol, Event, EventType, Message, Pair, PaneId,
+    session::{PaneInfo, SessionInfo, SessionState, TabInfo},
+};
 
 use super::{components, keys, run::Run};
-use crate::{PaneInfo, SessionInfo, SessionState, TabInfo};
 
 /// All clients of a session see the same picture, so plugins know only one.
 pub(crate) const CLIENT_ID: u32 = 1;

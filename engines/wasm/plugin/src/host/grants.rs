@@ -9,14 +9,14 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_os::atomic::{self, Fsync};
-use qd_plugin_protocol::Permission::{self, *};
+use qd_plugin_protocol::{
+    Permission::{self, *},
+    session::PermissionRequest,
+};
 use serde::{Deserialize, Serialize};
 
 use super::run::Run;
-use crate::{
-    PermissionRequest,
-    mailbox::{Prompt, WAITING},
-};
+use crate::mailbox::{Prompt, WAITING};
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -7,6 +7,7 @@ use std::{future::poll_fn, path::PathBuf, pin::pin, sync::Arc, task::Poll, time:
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use qd_plugin_protocol::session::Command;
 use qd_wasm::Limiter;
 use rustix::time::{ClockId, clock_gettime};
 use wasmtime::{Caller, Instance, Linker, Module, Store, Val, format_err};
@@ -18,7 +19,6 @@ use wasmtime_wasi::{
 };
 
 use super::{commands::CallState, error::RunError, log::Log, run::Run};
-use crate::Command;
 
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
 const MAX_OUTPUT_BYTES: usize = 8 << 20;

@@ -1,8 +1,8 @@
 //! Key bindings in zellij's encoding.
 
-use qd_plugin_protocol::{self as protocol, Launch, Message, ModeBindings, Number, single_field};
+use qd_plugin_protocol::{self as protocol, Launch, Message, ModeBindings, Number, session::KeyBinding, single_field};
 
-use crate::{KeyBinding, input::key};
+use crate::input::key;
 
 pub(crate) const DIRECTIONS: [&str; 4] = ["left", "right", "up", "down"];
 

@@ -21,12 +21,15 @@ use qd_core::{
     filter::FieldType,
     supervise::{Context, Engine, Policy, Restart, Supervisor, SupervisorError},
 };
+use qd_plugin_protocol::{
+    location::plugin_name,
+    session::{Command, Response},
+};
 use qd_tty::Size;
 
 use crate::{
-    Command, Plugin, Response,
+    Plugin,
     mailbox::{Mailbox, State},
-    plugin_name,
 };
 pub use components::{BACKGROUND, FOREGROUND, ORANGE, SELECTION};
 use error::{CommandError, RunError};

@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::{Severity, supervise::StopToken};
-use qd_plugin_protocol::{EventType, Message, Pairs};
+use qd_plugin_protocol::{EventType, Message, Pairs, location, session::SessionState};
 use qd_terminal::{ScrollbackLimits, Vt};
 use qd_tty::{Cell, Size};
 use qd_wasm::Program;
@@ -34,7 +34,7 @@ use super::{
     log::Log,
 };
 use crate::{
-    Picture, PluginConfig, SessionState, input, location,
+    Picture, PluginConfig, input,
     mailbox::{Delivery, Mailbox},
 };
 

@@ -8,7 +8,10 @@ use std::{
 
 use qd_core::{Overflow, RealClock, Receiver, Record, Supervisor};
 use qd_plugin::*;
-use qd_plugin_protocol::{CommandName, EventType, Message, Numbers, number_field, single_field};
+pub(crate) use qd_plugin_protocol::session::PluginHandle;
+use qd_plugin_protocol::{
+    CommandName, EventType, Message, Numbers, Permission, number_field, session::*, single_field,
+};
 use qd_tty::{Chord, InputEvent, KeyEvent, Size};
 
 pub(crate) const OWN_PANE: u32 = 7;

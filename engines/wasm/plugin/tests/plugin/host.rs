@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use qd_plugin::{BACKGROUND, Command, ORANGE, Permission, PipeMessage, PipeSource, SELECTION};
-use qd_plugin_protocol::{self as protocol, CommandName, EventType, Message, single_field};
+use qd_plugin::{BACKGROUND, ORANGE, SELECTION};
+use qd_plugin_protocol::{
+    self as protocol, CommandName, EventType, Message, Permission,
+    session::{Command, PipeMessage, PipeSource, SessionState},
+    single_field,
+};
 use qd_tty::{Color, InputEvent, Size};
 
 use crate::harness::*;
@@ -64,7 +68,7 @@ fn only_subscribed_and_changed_events_arrive() {
     let load = subscribe(&[EventType::TabUpdate, EventType::PastedText, EventType::PaneClosed]);
     let mut session = world.run(&module(&load, ""), Some(true));
     let mut state = state();
-    let lines_after = |session: &mut Session, state: &qd_plugin::SessionState, text: &str| {
+    let lines_after = |session: &mut Session, state: &SessionState, text: &str| {
         session.plugin.sync(OWN_PANE, true, &Arc::new(state.clone()));
         session.press("a");
         session.plugin.input(&InputEvent::Paste(text.into()));

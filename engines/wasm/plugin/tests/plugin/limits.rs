@@ -1,7 +1,10 @@
 //! Bad plugins fail with a message, and only themselves.
 
-use qd_plugin::{Command, PipeMessage, PipeSource};
-use qd_plugin_protocol::{CommandName, EventType};
+use qd_plugin_protocol::{
+    CommandName, EventType, Permission,
+    location::{is_installed, same_location},
+    session::{Command, PipeMessage, PipeSource},
+};
 use qd_tty::{InputEvent, Size};
 
 use crate::harness::*;
@@ -55,17 +58,17 @@ fn a_missing_plugin_explains_how_to_get_it() {
         ("https://example.invalid/v1/absent-plugin.wasm", "never downloaded"),
         ("file:other.wasm", "There is no file"),
     ] {
-        assert!(!qd_plugin::is_installed(location, &world.host()));
+        assert!(!is_installed(location, &world.host()));
         world.open(location, Size::new(20, 2), None).fails(help);
     }
-    assert!(qd_plugin::same_location("strider", "zellij:strider"));
-    assert!(!qd_plugin::same_location("strider", "file:strider.wasm"));
+    assert!(same_location("strider", "zellij:strider"));
+    assert!(!same_location("strider", "file:strider.wasm"));
 }
 
 #[test]
 fn a_full_queue_drops_and_counts_input() {
     let world = World::new();
-    let load = request(&[qd_plugin::Permission::OpenFiles]) + &subscribe(&[EventType::Key]);
+    let load = request(&[Permission::OpenFiles]) + &subscribe(&[EventType::Key]);
     let mut session = world.run(&module(&load, ""), None);
     session.wait("prompt", |session| session.plugin.permission_request().is_some());
     let accepted = (0..2050).filter(|_| session.plugin.input(&InputEvent::Paste(vec![b'a'])));
@@ -77,10 +80,7 @@ fn a_full_queue_drops_and_counts_input() {
 #[test]
 fn a_failed_plugin_releases_its_pipes() {
     let world = World::new();
-    let mut session = world.run(
-        &module(&(request(&[qd_plugin::Permission::OpenFiles]) + "unreachable"), ""),
-        None,
-    );
+    let mut session = world.run(&module(&(request(&[Permission::OpenFiles]) + "unreachable"), ""), None);
     let message = PipeMessage {
         source: PipeSource::Cli("id".to_owned()),
         ..PipeMessage::default()

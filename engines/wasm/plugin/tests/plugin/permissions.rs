@@ -2,8 +2,7 @@
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use qd_plugin::Permission::*;
-use qd_plugin_protocol::{CommandName, EventType, Number, single_field};
+use qd_plugin_protocol::{CommandName, EventType, Number, Permission::*, single_field};
 use qd_tty::Size;
 
 use crate::harness::*;

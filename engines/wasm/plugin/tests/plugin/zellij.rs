@@ -3,7 +3,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use qd_plugin::Command;
+use qd_plugin_protocol::session::Command;
 use qd_tty::{InputEvent, Mods, MouseButton, MouseEvent, MouseKind, Size};
 
 use crate::harness::*;

@@ -1,8 +1,48 @@
-//! The session state that plugins may read, in zellij's terms.
+//! The interface between a session and its plugins: the state that they may read, in zellij's terms, and their commands.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use qd_tty::{Chord, Rect, Size};
+
+use crate::Permission;
+
+/// The session's handle of a running plugin. None of its methods blocks.
+pub trait PluginHandle {
+    /// Sets the plugin's pane ID, whether it is on screen, and the state. Call it soon after starting the plugin, and
+    /// after every change. It is cheap if the `Arc` is the same as last time.
+    fn sync(&self, pane: u32, is_visible: bool, session: &Arc<SessionState>);
+
+    /// Queues a notification if the plugin has subscribed to it.
+    fn notify(&self, notification: Notification);
+
+    /// Queues a message, even while the plugin loads. Returns false if the queue is full or the plugin has failed.
+    fn pipe(&self, message: PipeMessage) -> bool;
+
+    /// Takes the commands for the session, in order. The plugin waits until each is answered or dropped.
+    fn take_requests(&self) -> Vec<Request>;
+
+    /// Returns the question for the user. The plugin is paused until [`Self::answer_permissions`].
+    fn permission_request(&self) -> Option<PermissionRequest>;
+
+    /// Answers the question, also for other panes that ask the same about the same file. A grant is stored; a denial
+    /// lasts until the plugin is restarted.
+    fn answer_permissions(&self, is_granted: bool);
+
+    /// Returns whether the plugin reads [`SessionState::sessions`].
+    fn wants_sessions(&self) -> bool;
+
+    /// Returns whether the plugin can take the focus. Bars cannot, but still receive the mouse.
+    fn is_selectable(&self) -> bool;
+}
+
+/// A question for the user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PermissionRequest {
+    /// The canonical path of the plugin's file.
+    pub path: PathBuf,
+    /// The permissions that it does not have yet.
+    pub permissions: Vec<Permission>,
+}
 
 /// One of zellij's input modes. The values are those of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -23,6 +63,15 @@ pub enum InputMode {
     Move,
     Prompt,
     Tmux,
+}
+
+impl InputMode {
+    /// All modes, indexed by their values.
+    #[rustfmt::skip]
+    pub const ALL: [Self; 14] = [
+        Self::Normal, Self::Locked, Self::Resize, Self::Pane, Self::Tab, Self::Scroll, Self::EnterSearch, Self::Search,
+        Self::RenameTab, Self::RenamePane, Self::Session, Self::Move, Self::Prompt, Self::Tmux,
+    ];
 }
 
 /// A key binding, from which bars derive their hints.
@@ -129,7 +178,7 @@ pub struct SessionState {
     pub mode: ModeInfo,
     /// The tabs in order.
     pub tabs: Vec<TabInfo>,
-    /// All sessions, including this one. Needed only while a plugin [wants them](crate::Plugin::wants_sessions).
+    /// All sessions, including this one. Needed only while a plugin [wants them](PluginHandle::wants_sessions).
     pub sessions: Vec<SessionInfo>,
     /// The names of the layouts for a new session. Needed only with `sessions`.
     pub layouts: Vec<String>,
@@ -296,7 +345,7 @@ pub struct Request {
 
 /// The channel for the result of one [`Request`].
 #[derive(Debug)]
-pub struct Responder(pub(crate) tokio::sync::oneshot::Sender<Result<Response, String>>);
+pub struct Responder(pub tokio::sync::oneshot::Sender<Result<Response, String>>);
 
 impl Responder {
     /// Sends the result. An error is logged, and passed to the plugin if the protocol has a place for it.

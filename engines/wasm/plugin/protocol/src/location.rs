@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// A location without a file.
 #[derive(Debug, thiserror::Error)]
 #[error("plugin `{name}` not found. {help}\nPlugin directories: {searched}")]
-pub(crate) struct NotFoundError {
+pub struct NotFoundError {
     name: String,
     help: String,
     searched: String,
@@ -54,7 +54,7 @@ pub fn is_installed(location: &str, cwd: &Path) -> bool {
 }
 
 /// Returns the plugin and the setting for which one of zellij's default aliases stands.
-pub(crate) fn alias(location: &str) -> Option<(&'static str, &'static str, &'static str)> {
+pub fn alias(location: &str) -> Option<(&'static str, &'static str, &'static str)> {
     match location {
         "filepicker" => Some(("strider", "close_on_selection", "true")),
         "welcome-screen" => Some(("session-manager", "welcome_screen", "true")),
@@ -63,7 +63,7 @@ pub(crate) fn alias(location: &str) -> Option<(&'static str, &'static str, &'sta
 }
 
 /// Returns the canonical path of a plugin. Only a path can select a file in `cwd`.
-pub(crate) fn resolve(location: &str, cwd: &Path) -> Result<PathBuf, NotFoundError> {
+pub fn resolve(location: &str, cwd: &Path) -> Result<PathBuf, NotFoundError> {
     let name = alias(location).map_or(plugin_name(location), |(name, ..)| name);
     let (dirs, path) = (plugin_dirs(), as_path(location));
     let file = path.clone().unwrap_or_else(|| format!("{name}.wasm").into());
