@@ -5,6 +5,7 @@
 
 mod action;
 mod canvas;
+pub mod capability;
 mod chart;
 mod column_fit;
 mod confirm;

@@ -1,7 +1,8 @@
 //! The panes that a leading pane wants beside it, such as the logs and the store of the service selected on a map.
 //!
-//! The leader only describes them, in [`crate::Pane::companions`]. The session opens, replaces, arranges and closes
-//! them as ordinary panes of the leader's tab. It waits until the selection rests, so the leader need not debounce.
+//! The leader only describes them, in [`crate::capability::Monitor::companions`]. The session opens, replaces, arranges
+//! and closes them as ordinary panes of the leader's tab. It waits until the selection rests, so the leader need not
+//! debounce.
 
 use std::collections::BTreeMap;
 

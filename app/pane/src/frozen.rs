@@ -8,6 +8,7 @@ use qd_ui::{ResolvedTheme, pane_frame::Scroll};
 
 use crate::{
     Cursor, Focus, Pane, PaneEvent, Refused, Screen, SearchDirection, TerminalOptions,
+    capability::Scrollback,
     screen::{self, ProgramState, ScreenView},
 };
 
@@ -85,6 +86,12 @@ impl Pane for FrozenScreen {
         Some(self)
     }
 
+    fn scrollback(&self) -> &dyn Scrollback {
+        self
+    }
+}
+
+impl Scrollback for FrozenScreen {
     fn has_selection(&self) -> bool {
         self.view.selection_range(&self.vt).is_some()
     }

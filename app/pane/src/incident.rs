@@ -34,7 +34,8 @@ pub struct Incident {
     pub severity: Severity,
     /// The headline of that finding.
     pub summary: String,
-    /// The rule of that finding. [`crate::Pane::reveal`] gets it in a record, with `subject` and `incident`.
+    /// The rule of that finding. [`crate::capability::RowList::reveal`] gets it in a record, with `subject` and
+    /// `incident`.
     pub rule: String,
     /// The subject of that finding.
     pub subject: String,

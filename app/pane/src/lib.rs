@@ -3,6 +3,7 @@
 //! screen. This crate has no features and knows no front.
 
 pub mod access;
+pub mod capability;
 pub mod change;
 pub mod choice;
 mod chooser;
@@ -30,6 +31,7 @@ mod terminal;
 pub mod view;
 pub mod workload_map;
 
+pub use capability::Export;
 pub use copy::copied_message;
 pub use front::{Engine, Extension, Front, Fronts, RecordFields};
 pub use frozen::FrozenScreen;
@@ -38,7 +40,7 @@ pub use kind::{
     Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
 };
 pub use opener::PaneOpener;
-pub use pane::{Export, Pane, part_id, unsupported};
+pub use pane::{Pane, part_id, unsupported};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};
 pub use registry::{ChannelProvider, PaneRegistry, ProcessLogs, SessionSearch, TestKinds, panic_message};
 pub use resource::SessionHooks;

@@ -1,31 +1,26 @@
 //! The interface between a pane and its session.
 
-use std::{os::fd::BorrowedFd, sync::Arc, time::Instant};
+use std::time::Instant;
 
-use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
+use qd_kit::capability::Absent;
 use qd_mux::{Action, Mode, PaneId};
 use qd_plugin_protocol::session::PluginHandle;
-use qd_search_source::Source;
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
 use crate::{
-    Cursor, Focus, LogExcerpts, PaneEvent, Refused, Screen, TerminalPane, companions::Companions, incident::Incident,
+    Cursor, Focus, PaneEvent, Refused, Screen, TerminalPane,
+    capability::{Controls, Lifecycle, Monitor, Process, Recordable, RootViewAware, RowList, Scrollback, Searchable},
 };
 
-/// Produces the bytes of a file, on any thread.
-pub type Export = Box<dyn FnOnce() -> Result<Vec<u8>, String> + Send>;
-
 /// A pane of a session. The session may wrap any call in `catch_unwind`, so that a panic only crashes that pane.
+///
+/// These methods draw a pane and pass input to it. Everything else is a [capability](crate::capability): a pane
+/// implements that trait, and returns `self` from its accessors. A wrapper returns the capability of its inner pane.
 pub trait Pane {
     /// Returns the pane's kind, as layouts name it.
     fn kind(&self) -> &str;
-
-    /// Returns the client address of the KV store that this pane runs, or why the store is not serving.
-    fn store_address(&self) -> Option<Result<String, String>> {
-        None
-    }
 
     /// Draws into `area` of `frame`. Returns the text cursor if the pane has the focus.
     fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor;
@@ -40,88 +35,6 @@ pub trait Pane {
     /// unsupported or fails.
     fn act(&mut self, action: &Action) -> Result<(), Refused>;
 
-    /// Returns the pane's own actions, for the palette.
-    fn actions(&self) -> Vec<qd_kit::ActionSpec<()>> {
-        Vec::new()
-    }
-
-    /// Returns the labels of the actions that are not classified for `qd --read-only`. A test requires that there are none.
-    fn unclassified_actions(&self) -> Vec<String> {
-        self.actions().into_iter().map(|spec| spec.label.into_owned()).collect()
-    }
-
-    /// Runs the one of [`Pane::actions`] with this label. Returns false if there is none.
-    fn run_action(&mut self, _label: &str) -> bool {
-        false
-    }
-
-    /// Moves the cursor to a line. `part` is numbered as in [`Pane::source`] (default: the selected part). Fails when
-    /// there is no such line.
-    fn go_to(&mut self, _part: Option<u32>, _line: u64) -> Result<(), Refused> {
-        Err(Refused("this pane has no lines to go to".to_owned()))
-    }
-
-    /// Returns the current contents for search. Each haystack ID starts with the pane ID and the part, four bytes each.
-    fn source(&mut self, _id: PaneId, _title: &str) -> Option<Arc<dyn Source>> {
-        None
-    }
-
-    /// Selects and opens the request, line or key of one of its records. The time cursor has already been moved. Fails
-    /// when the pane no longer has it.
-    fn reveal(&mut self, _record: &Record) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    /// Returns the timestamp of the selection.
-    fn selected_time(&self) -> Option<Timestamp> {
-        None
-    }
-
-    /// Returns the ID of the process that the selected row names.
-    fn selected_pid(&self) -> Option<u32> {
-        None
-    }
-
-    /// Returns the filter in the shared language, which may be empty, or `None` if the pane has no rows to filter.
-    fn current_filter(&self) -> Option<String> {
-        None
-    }
-
-    /// Replaces [`Pane::current_filter`]. Fails when the filter is invalid or the pane has no rows.
-    fn apply_filter(&mut self, _text: &str) -> Result<(), Refused> {
-        Err(Refused("this pane has no rows to filter".to_owned()))
-    }
-
-    /// Returns texts on its screen that the recorder must mask but could not recognise as secrets.
-    fn secret_texts(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Returns the areas of its last drawing that the recorder must leave out, such as the values of a store.
-    fn unrecorded_areas(&self) -> Vec<Rect> {
-        Vec::new()
-    }
-
-    /// Exports the flows in a time range as a HAR file, if the pane has flows.
-    fn har(&self, _from: Timestamp, _to: Timestamp) -> Option<Export> {
-        None
-    }
-
-    /// Returns the last lines of its logs in a time range, for a bundle. They are not redacted.
-    fn log_excerpts(&self, _from: Option<Timestamp>, _to: Timestamp) -> LogExcerpts {
-        LogExcerpts::new()
-    }
-
-    /// Returns whether it shows its records in a replay. See [`crate::PaneKind::replays_records`].
-    fn is_replayed(&self) -> bool {
-        false
-    }
-
-    /// Returns the text for copy mode in a pane without a [`Pane::screen`].
-    fn copy_text(&self) -> String {
-        self.screen_text()
-    }
-
     /// Returns the text at the right end of the pane's frame, such as an exit status.
     fn status(&self) -> String;
 
@@ -131,71 +44,8 @@ pub trait Pane {
     /// Restarts the pane's process or engine. Fails when it cannot be started.
     fn restart(&mut self) -> Result<(), Refused>;
 
-    /// Returns the number of problems that it lists. A layout may give it more space for them.
-    fn problem_count(&self) -> usize {
-        0
-    }
-
-    /// Returns the panes that it wants in its tab, or `None` if it leads none or does not know yet. With `None`, the
-    /// tab stays as it is. This is read in every round of the session, so return the same `Arc` until it changes.
-    fn companions(&self) -> Option<Arc<Companions>> {
-        None
-    }
-
-    /// Returns the present incidents of the machine or cluster that it watches, also while it is hidden or shows the
-    /// past. The session reads this after each wake-up, so it must be the same `Arc` until something changes.
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        None
-    }
-
-    /// Returns the number of rows that it left out at its last draw, and that no key scrolls to. A layout may give it
-    /// the space of a blank shell for them.
-    fn hidden_row_count(&self) -> usize {
-        0
-    }
-
-    /// Returns the options that the user has changed in the pane. The session stores them after a [`PaneEvent::Title`].
-    fn changed_options(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
-
-    /// Returns whether the root view would show more in this pane.
-    fn is_restricted(&self) -> bool {
-        false
-    }
-
-    /// Adapts to the start or the end of the root view. After a failure, the session opens the pane anew.
-    fn root_view_changed(&mut self) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    /// Names what runs in this pane, besides its process, and is killed when it closes. The user is asked first.
-    fn running_work(&self) -> Option<String> {
-        None
-    }
-
-    /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.
-    fn upgrade_blocker(&self) -> Option<String> {
-        None
-    }
-
-    /// Stores its state in a [`qd_os::handover`] scope for the next server, after draining. Returns what was lost.
-    fn suspend(&mut self, _scope: &str) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Returns what it could not take over from the previous server.
-    fn upgrade_losses(&self) -> &[String] {
-        &[]
-    }
-
     /// Returns whether its process or engine has exited.
     fn is_dead(&self) -> bool;
-
-    /// Returns whether the user has finished with a pane that an overlay shows.
-    fn wants_to_close(&self) -> bool {
-        false
-    }
 
     /// Returns the visible text, one line per row.
     fn screen_text(&self) -> String;
@@ -205,28 +55,90 @@ pub trait Pane {
         self.screen_text()
     }
 
+    /// Returns the text for copy mode in a pane without a [`Pane::screen`].
+    fn copy_text(&self) -> String {
+        self.screen_text()
+    }
+
     /// Returns the key mode while the pane has the focus: `Raw` for a program's screen, and otherwise `Nav`.
     fn home(&self) -> Mode {
         Mode::Raw
     }
 
-    /// Returns whether one of the pane's prompts is taking text.
-    fn prompts(&self) -> bool {
-        false
-    }
-
-    /// Returns whether closing it would lose what the user has begun to enter, here or in an editor.
-    fn has_unfinished_input(&self) -> bool {
-        self.prompts()
-    }
-
-    /// Returns the keys for the hint bar with their labels, the most useful first.
-    fn hints(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
-
     /// Returns when the pane needs another draw even if nothing wakes the session. It is read after every draw.
     fn due(&self) -> Option<Instant> {
+        None
+    }
+
+    // Capabilities
+
+    /// Returns its actions, key hints and prompts.
+    fn controls(&self) -> &dyn Controls {
+        &Absent
+    }
+
+    /// Returns the same value as [`Pane::controls`], for changing it.
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        Absent::exclusive()
+    }
+
+    /// Returns its selection and filter.
+    fn row_list(&self) -> &dyn RowList {
+        &Absent
+    }
+
+    /// Returns the same value as [`Pane::row_list`], for changing it.
+    fn row_list_mut(&mut self) -> &mut dyn RowList {
+        Absent::exclusive()
+    }
+
+    /// Returns its contents for the session's search.
+    fn searchable(&mut self) -> &mut dyn Searchable {
+        Absent::exclusive()
+    }
+
+    /// Returns its part in recordings, bundles and replays.
+    fn recordable(&self) -> &dyn Recordable {
+        &Absent
+    }
+
+    /// Returns its problems and incidents, and its wishes for the layout.
+    fn monitor(&self) -> &dyn Monitor {
+        &Absent
+    }
+
+    /// Returns its reaction to the root view.
+    fn root_view(&self) -> &dyn RootViewAware {
+        &Absent
+    }
+
+    /// Returns the same value as [`Pane::root_view`], for changing it.
+    fn root_view_mut(&mut self) -> &mut dyn RootViewAware {
+        Absent::exclusive()
+    }
+
+    /// Returns its running work, and the state that outlasts an upgrade.
+    fn lifecycle(&self) -> &dyn Lifecycle {
+        &Absent
+    }
+
+    /// Returns the same value as [`Pane::lifecycle`], for changing it.
+    fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
+        Absent::exclusive()
+    }
+
+    /// Returns its scroll position and text selection.
+    fn scrollback(&self) -> &dyn Scrollback {
+        &Absent
+    }
+
+    /// Returns its program and PTY.
+    fn process(&self) -> &dyn Process {
+        &Absent
+    }
+
+    /// Returns the screen of a terminal or a VM console.
+    fn screen(&mut self) -> Option<&mut dyn Screen> {
         None
     }
 
@@ -237,36 +149,6 @@ pub trait Pane {
 
     /// Returns the zellij plugin that the pane runs.
     fn plugin(&self) -> Option<&dyn PluginHandle> {
-        None
-    }
-
-    /// Returns the screen of a terminal or a VM console.
-    fn screen(&mut self) -> Option<&mut dyn Screen> {
-        None
-    }
-
-    /// Returns the file descriptor to poll for output.
-    fn fd(&self) -> Option<BorrowedFd<'_>> {
-        None
-    }
-
-    /// Returns the ID of the pane's process.
-    fn pid(&self) -> Option<u32> {
-        None
-    }
-
-    /// Returns whether text is selected.
-    fn has_selection(&self) -> bool {
-        false
-    }
-
-    /// Returns whether it is scrolled away from its newest line.
-    fn is_scrolled(&self) -> bool {
-        false
-    }
-
-    /// Returns the scroll position.
-    fn scroll(&self) -> Option<qd_ui::pane_frame::Scroll> {
         None
     }
 }

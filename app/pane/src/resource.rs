@@ -10,7 +10,10 @@ use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
 use crate::{
-    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, companions::Companions, incident::Incident,
+    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen,
+    capability::{Controls, Lifecycle, Monitor, Recordable, RootViewAware, RowList, Scrollback, Searchable},
+    companions::Companions,
+    incident::Incident,
     pane::unsupported,
 };
 
@@ -188,70 +191,6 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         })
     }
 
-    fn actions(&self) -> Vec<ActionSpec<()>> {
-        ResourcePane::actions(self)
-    }
-
-    fn unclassified_actions(&self) -> Vec<String> {
-        ResourcePane::unclassified_actions(self)
-    }
-
-    fn run_action(&mut self, label: &str) -> bool {
-        ResourcePane::run_action(self, label)
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        self.view.source(id, title)
-    }
-
-    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.reveal(record, &mut pane.cx))
-    }
-
-    fn selected_time(&self) -> Option<Timestamp> {
-        self.view.selected_time(&self.cx)
-    }
-
-    fn selected_pid(&self) -> Option<u32> {
-        self.selected_cell("pid")?.trim().parse().ok()
-    }
-
-    fn current_filter(&self) -> Option<String> {
-        V::current_filter(self)
-    }
-
-    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
-        with_update(self, |pane| V::apply_filter(pane, text))
-    }
-
-    fn secret_texts(&self) -> Vec<String> {
-        self.view.secret_texts(&self.cx)
-    }
-
-    fn unrecorded_areas(&self) -> Vec<Rect> {
-        V::unrecorded_areas(self)
-    }
-
-    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
-        self.view.har(from, to)
-    }
-
-    fn store_address(&self) -> Option<Result<String, String>> {
-        self.view.store_address()
-    }
-
-    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
-        self.view.log_excerpts(from, to)
-    }
-
-    fn is_replayed(&self) -> bool {
-        self.view.is_replayed()
-    }
-
     fn copy_text(&self) -> String {
         self.view.copy_text(&self.cx).unwrap_or_else(|| Pane::screen_text(self))
     }
@@ -267,50 +206,6 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn restart(&mut self) -> Result<(), Refused> {
         with_update(self, |pane| pane.view.restart(&mut pane.cx).map_err(Refused))
-    }
-
-    fn problem_count(&self) -> usize {
-        self.view.problem_count()
-    }
-
-    fn companions(&self) -> Option<Arc<Companions>> {
-        self.view.companions()
-    }
-
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.view.incidents()
-    }
-
-    fn hidden_row_count(&self) -> usize {
-        self.view.hidden_row_count(&self.cx)
-    }
-
-    fn changed_options(&self) -> Vec<(String, String)> {
-        self.view.changed_options()
-    }
-
-    fn is_restricted(&self) -> bool {
-        self.view.is_restricted()
-    }
-
-    fn root_view_changed(&mut self) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
-    }
-
-    fn running_work(&self) -> Option<String> {
-        self.view.running_work()
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        self.view.upgrade_blocker()
-    }
-
-    fn suspend(&mut self, scope: &str) -> Vec<String> {
-        self.view.suspend(scope)
-    }
-
-    fn upgrade_losses(&self) -> &[String] {
-        self.view.upgrade_losses()
     }
 
     fn is_dead(&self) -> bool {
@@ -333,6 +228,76 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         if self.mode() == Mode::Raw { Mode::Raw } else { Mode::Nav }
     }
 
+    fn due(&self) -> Option<Instant> {
+        ResourcePane::due(self)
+    }
+
+    fn screen(&mut self) -> Option<&mut dyn Screen> {
+        self.view.screen(&mut self.cx)
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
+    }
+
+    fn row_list(&self) -> &dyn RowList {
+        self
+    }
+
+    fn row_list_mut(&mut self) -> &mut dyn RowList {
+        self
+    }
+
+    fn searchable(&mut self) -> &mut dyn Searchable {
+        self
+    }
+
+    fn recordable(&self) -> &dyn Recordable {
+        self
+    }
+
+    fn monitor(&self) -> &dyn Monitor {
+        self
+    }
+
+    fn root_view(&self) -> &dyn RootViewAware {
+        self
+    }
+
+    fn root_view_mut(&mut self) -> &mut dyn RootViewAware {
+        self
+    }
+
+    fn lifecycle(&self) -> &dyn Lifecycle {
+        self
+    }
+
+    fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
+        self
+    }
+
+    fn scrollback(&self) -> &dyn Scrollback {
+        self
+    }
+}
+
+impl<V: SessionHooks> Controls for ResourcePane<V> {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        ResourcePane::actions(self)
+    }
+
+    fn unclassified_actions(&self) -> Vec<String> {
+        ResourcePane::unclassified_actions(self)
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        ResourcePane::run_action(self, label)
+    }
+
     fn prompts(&self) -> bool {
         self.mode() == Mode::Input
     }
@@ -344,15 +309,117 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
     fn hints(&self) -> Vec<(String, String)> {
         ResourcePane::hints(self)
     }
+}
 
-    fn due(&self) -> Option<Instant> {
-        ResourcePane::due(self)
+impl<V: SessionHooks> RowList for ResourcePane<V> {
+    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.reveal(record, &mut pane.cx))
     }
 
-    fn screen(&mut self) -> Option<&mut dyn Screen> {
-        self.view.screen(&mut self.cx)
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.view.selected_time(&self.cx)
     }
 
+    fn selected_pid(&self) -> Option<u32> {
+        self.selected_cell("pid")?.trim().parse().ok()
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        V::current_filter(self)
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        with_update(self, |pane| V::apply_filter(pane, text))
+    }
+}
+
+impl<V: SessionHooks> Searchable for ResourcePane<V> {
+    fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
+        self.view.source(id, title)
+    }
+}
+
+impl<V: SessionHooks> Recordable for ResourcePane<V> {
+    fn secret_texts(&self) -> Vec<String> {
+        self.view.secret_texts(&self.cx)
+    }
+
+    fn unrecorded_areas(&self) -> Vec<Rect> {
+        V::unrecorded_areas(self)
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
+        self.view.har(from, to)
+    }
+
+    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
+        self.view.log_excerpts(from, to)
+    }
+
+    fn is_replayed(&self) -> bool {
+        self.view.is_replayed()
+    }
+}
+
+impl<V: SessionHooks> Monitor for ResourcePane<V> {
+    fn problem_count(&self) -> usize {
+        self.view.problem_count()
+    }
+
+    fn companions(&self) -> Option<Arc<Companions>> {
+        self.view.companions()
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.view.incidents()
+    }
+
+    fn hidden_row_count(&self) -> usize {
+        self.view.hidden_row_count(&self.cx)
+    }
+}
+
+impl<V: SessionHooks> RootViewAware for ResourcePane<V> {
+    fn is_restricted(&self) -> bool {
+        self.view.is_restricted()
+    }
+
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
+    }
+}
+
+impl<V: SessionHooks> Lifecycle for ResourcePane<V> {
+    fn store_address(&self) -> Option<Result<String, String>> {
+        self.view.store_address()
+    }
+
+    fn changed_options(&self) -> Vec<(String, String)> {
+        self.view.changed_options()
+    }
+
+    fn running_work(&self) -> Option<String> {
+        self.view.running_work()
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        self.view.upgrade_blocker()
+    }
+
+    fn suspend(&mut self, scope: &str) -> Vec<String> {
+        self.view.suspend(scope)
+    }
+
+    fn upgrade_losses(&self) -> &[String] {
+        self.view.upgrade_losses()
+    }
+}
+
+impl<V: SessionHooks> Scrollback for ResourcePane<V> {
     fn has_selection(&self) -> bool {
         self.view.has_selection()
     }

@@ -18,6 +18,7 @@ use qd_ui::{ResolvedTheme, pane_frame::Scroll};
 use self::damage::DamageTracker;
 use crate::{
     Cursor, Focus, Pane, PaneEvent, Refused, Screen,
+    capability::{Lifecycle, Process, Scrollback, Searchable},
     screen::{self, ProgramState, ScreenView},
     view::refused,
 };
@@ -276,7 +277,7 @@ impl TerminalPane {
         self.exit
     }
 
-    /// Takes the descriptor that [`Pane::fd`] returned before EOF, if it is still open.
+    /// Takes the descriptor that [`Process::fd`] returned before EOF, if it is still open.
     pub fn take_ended_fd(&mut self) -> Option<std::os::fd::OwnedFd> {
         self.term.take_ended_fd()
     }
@@ -536,15 +537,6 @@ impl Pane for TerminalPane {
         Ok(())
     }
 
-    fn go_to(&mut self, _part: Option<u32>, line: u64) -> Result<(), Refused> {
-        self.view.visit(self.term.vt_mut(), line);
-        Ok(())
-    }
-
-    fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
-        Some(screen::search_source(self.term.vt_mut(), id, title))
-    }
-
     fn status(&self) -> String {
         if let Some(s) = self.view.status() {
             return s;
@@ -564,11 +556,6 @@ impl Pane for TerminalPane {
     fn restart(&mut self) -> Result<(), Refused> {
         let resolved = self.spec.resolve().map_err(refused)?;
         self.restart_resolved(&resolved)
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        (self.holder_key().is_none() && !self.is_dead())
-            .then(|| "its program would exit with this server (see `ulimit -f`)".to_owned())
     }
 
     fn is_dead(&self) -> bool {
@@ -591,14 +578,46 @@ impl Pane for TerminalPane {
         Some(self)
     }
 
-    fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.term.fd()
+    fn searchable(&mut self) -> &mut dyn Searchable {
+        self
     }
 
-    fn pid(&self) -> Option<u32> {
-        self.term.pid()
+    fn lifecycle(&self) -> &dyn Lifecycle {
+        self
     }
 
+    fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
+        self
+    }
+
+    fn scrollback(&self) -> &dyn Scrollback {
+        self
+    }
+
+    fn process(&self) -> &dyn Process {
+        self
+    }
+}
+
+impl Searchable for TerminalPane {
+    fn go_to(&mut self, _part: Option<u32>, line: u64) -> Result<(), Refused> {
+        self.view.visit(self.term.vt_mut(), line);
+        Ok(())
+    }
+
+    fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
+        Some(screen::search_source(self.term.vt_mut(), id, title))
+    }
+}
+
+impl Lifecycle for TerminalPane {
+    fn upgrade_blocker(&self) -> Option<String> {
+        (self.holder_key().is_none() && !self.is_dead())
+            .then(|| "its program would exit with this server (see `ulimit -f`)".to_owned())
+    }
+}
+
+impl Scrollback for TerminalPane {
     fn has_selection(&self) -> bool {
         self.view.selection_range(self.term.vt()).is_some()
     }
@@ -609,6 +628,16 @@ impl Pane for TerminalPane {
 
     fn scroll(&self) -> Option<Scroll> {
         screen::scroll(self.term.vt())
+    }
+}
+
+impl Process for TerminalPane {
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        self.term.fd()
+    }
+
+    fn pid(&self) -> Option<u32> {
+        self.term.pid()
     }
 }
 

@@ -387,7 +387,7 @@ fn a_key_means_the_same_in_every_kind() {
         for tab in ["1", "2", "3", "4", "5"] {
             press(pane, "Esc");
             press(pane, tab);
-            let actions = pane.actions();
+            let actions = pane.controls().actions();
             assert!(!actions.is_empty(), "{kind} has no actions");
             for (spec, binding) in actions
                 .iter()

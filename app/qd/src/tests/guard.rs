@@ -85,7 +85,7 @@ fn every_kind_of_pane_and_its_actions_are_classified() {
             Some(Access::Read) => {
                 for tab in ["1", "2", "3", "4", "5"] {
                     super::contract::press(pane, &format!("Esc {tab}"));
-                    let labels = pane.unclassified_actions().into_iter();
+                    let labels = pane.controls().unclassified_actions().into_iter();
                     problems.extend(labels.map(|label| format!("{kind}: View::access does not classify `{label}`")));
                 }
             }

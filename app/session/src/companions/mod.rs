@@ -47,7 +47,7 @@ impl PaneUsage for SessionUsage<'_> {
     fn holds_work(&self, pane: PaneId, model: &Model) -> bool {
         self.panes.get(pane).is_some_and(|slot| {
             let is_used_terminal = slot.spec().kind == PaneSpec::TERMINAL && slot.is_used();
-            let is_in_use = is_used_terminal || slot.pipe().is_some() || slot.pane().has_unfinished_input();
+            let is_in_use = is_used_terminal || slot.pipe().is_some() || slot.pane().controls().has_unfinished_input();
             is_in_use || self.panes.work_in(pane, model, self.settings).is_some()
         })
     }

@@ -36,7 +36,7 @@ pub(crate) fn paste(id: PaneId, data: Vec<u8>) -> OpenOverlay {
 
 /// Returns the name of a terminal's command, or of its shell's job.
 fn running_program(slot: &Slot, settings: &Settings) -> Option<String> {
-    let pid = slot.pane().pid().filter(|_| !slot.pane().is_dead())?;
+    let pid = slot.pane().process().pid().filter(|_| !slot.pane().is_dead())?;
     if runs_program(slot.spec()) {
         job::name(pid)
     } else {
@@ -46,7 +46,7 @@ fn running_program(slot: &Slot, settings: &Settings) -> Option<String> {
 
 /// Returns what closing a pane would end: an engine's work, or a program.
 fn running_in(slot: &Slot, settings: &Settings) -> Option<String> {
-    let work = slot.crash().is_none().then(|| slot.pane().running_work());
+    let work = slot.crash().is_none().then(|| slot.pane().lifecycle().running_work());
     work.flatten().or_else(|| running_program(slot, settings))
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn unconfirmed_loss(
     };
     let describe = |id: PaneId| {
         let slot = panes.get(id)?;
-        let shell = slot.pane().pid().filter(|_| !runs_program(slot.spec()));
+        let shell = slot.pane().process().pid().filter(|_| !runs_program(slot.spec()));
         if shell
             .zip(caller)
             .is_some_and(|(shell, caller)| job::children(shell) == [caller])

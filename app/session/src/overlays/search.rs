@@ -66,11 +66,11 @@ impl Overlay for SearchOverlay {
     }
 
     fn mode(&self) -> &'static str {
-        if self.pane.prompts() { "INPUT" } else { "NAV" }
+        if self.pane.controls().prompts() { "INPUT" } else { "NAV" }
     }
 
     fn hints(&self) -> Vec<(String, String)> {
-        self.pane.hints()
+        self.pane.controls().hints()
     }
 }
 
@@ -82,7 +82,7 @@ impl SearchOverlay {
             let tab = model.pane_tab(id).and_then(|tab| model.tab(tab));
             let tab = tab.map(|tab| tab_label(tab, model)).unwrap_or_default();
             let title = format!("{} (pane {id}, {tab})", model.pane(id).map_or("", |info| info.label()));
-            sources.extend(slot.guarded(|pane| pane.source(id, &title)).flatten());
+            sources.extend(slot.guarded(|pane| pane.searchable().source(id, &title)).flatten());
             commands.extend(slot.guarded(|pane| pane.terminal()?.commands(id, &title)).flatten());
         }
         if !commands.is_empty() {
@@ -98,6 +98,6 @@ impl SearchOverlay {
         let mut events = self.pane.events();
         // The title is the picker's, not the pane's below it.
         events.retain(|event| !matches!(event, PaneEvent::Title(_)));
-        (events, self.pane.wants_to_close())
+        (events, self.pane.controls().wants_to_close())
     }
 }

@@ -223,7 +223,7 @@ impl Panes {
     /// Stores the options that a user has changed in a pane, so that a dump, a saved session or an upgrade keeps them.
     pub(crate) fn keep_changed_options(&mut self, id: PaneId, model: &mut Model) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        let mut changed = slot.pane().changed_options();
+        let mut changed = slot.pane().lifecycle().changed_options();
         changed.retain(|(name, value)| slot.spec.args.get(name) != Some(value));
         if let Some(info) = model.pane(id).filter(|_| !changed.is_empty()) {
             let mut spec = info.spec.clone();

@@ -50,7 +50,7 @@ impl Panes {
             return;
         };
         self.without_scheme.insert(id);
-        let Some(fd) = slot.pane.fd() else {
+        let Some(fd) = slot.pane.process().fd() else {
             self.unwatched.insert(id);
             return;
         };
@@ -67,7 +67,7 @@ impl Panes {
         let Some(slot) = list_changed(&mut self.slots, &mut self.changed, id).filter(|slot| slot.is_watched) else {
             return;
         };
-        if let Some(fd) = slot.pane.fd() {
+        if let Some(fd) = slot.pane.process().fd() {
             self.reactor.remove(fd);
         } else if let Some(fd) = slot.terminal().and_then(TerminalPane::take_ended_fd) {
             self.reactor.remove(fd);
@@ -78,7 +78,7 @@ impl Panes {
 
     /// Marks the live panes without a descriptor for redrawing, and returns them.
     pub(crate) fn touch_engines(&mut self) -> Vec<PaneId> {
-        let is_live = |pane: &dyn Pane| pane.fd().is_none() && !pane.is_dead();
+        let is_live = |pane: &dyn Pane| pane.process().fd().is_none() && !pane.is_dead();
         let unwatched = self.unwatched.iter().copied();
         let ids = Vec::from_iter(unwatched.filter(|id| self.pane(*id).is_some_and(is_live)));
         let now = Instant::now();
@@ -123,7 +123,7 @@ impl Panes {
             return false;
         }
         let watched = self.get(id).filter(|slot| slot.is_watched);
-        let fd = watched.and_then(|slot| slot.pane.fd());
+        let fd = watched.and_then(|slot| slot.pane.process().fd());
         let is_paused = fd.is_some_and(|fd| self.reactor.modify(fd, Token::Pane(id.0), Interest::Nothing).is_ok());
         self.throttle.paused.extend(is_paused.then_some(id));
         is_paused
@@ -143,7 +143,7 @@ impl Panes {
         self.throttle.hold = None;
         for id in self.throttle.paused.drain(..) {
             if let Some(slot) = self.slots.get(&id).filter(|slot| slot.is_watched)
-                && let Some(fd) = slot.pane.fd()
+                && let Some(fd) = slot.pane.process().fd()
                 && let Err(e) = self.reactor.modify(fd, Token::Pane(id.0), interest(slot.is_writing))
             {
                 warn!(pane = id.0, "cannot resume polling its terminal: {e}");
@@ -176,10 +176,10 @@ impl Panes {
             slot.echo_until = Some(now + ECHO_PERIOD);
             self.throttle.echo_until = slot.echo_until;
         }
-        if matches!(event, InputEvent::Key(_)) && slot.pane.fd().is_some() {
+        if matches!(event, InputEvent::Key(_)) && slot.pane.process().fd().is_some() {
             self.throttle.note_key(id, now);
         }
-        slot.generation += u64::from(slot.pane.fd().is_none() || matches!(event, InputEvent::Mouse(_)));
+        slot.generation += u64::from(slot.pane.process().fd().is_none() || matches!(event, InputEvent::Mouse(_)));
         Some(is_used)
     }
 
@@ -224,7 +224,7 @@ impl Panes {
             let (wants_write, token) = (terminal.wants_write(), Token::Pane(id.0));
             if wants_write != slot.is_writing
                 && slot.is_watched
-                && let Some(fd) = slot.pane.fd()
+                && let Some(fd) = slot.pane.process().fd()
                 && self.reactor.modify(fd, token, interest(wants_write)).is_ok()
             {
                 slot.is_writing = wants_write;

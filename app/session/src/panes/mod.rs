@@ -256,7 +256,7 @@ impl Panes {
     pub(crate) fn leaders(&self) -> Vec<(PaneId, Arc<Companions>)> {
         let request = |id: &PaneId| {
             let slot = self.get(*id).filter(|slot| slot.crashed.is_none())?;
-            Some((*id, slot.pane.companions()?))
+            Some((*id, slot.pane.monitor().companions()?))
         };
         self.unwatched.iter().filter_map(request).collect()
     }
@@ -268,7 +268,7 @@ impl Panes {
 
     /// Returns the incidents of the engine panes that report any.
     pub(crate) fn incidents(&self) -> Vec<PaneIncidents> {
-        let incidents = |id: &PaneId| Some((*id, self.get(*id)?.pane.incidents()?));
+        let incidents = |id: &PaneId| Some((*id, self.get(*id)?.pane.monitor().incidents()?));
         self.unwatched.iter().filter_map(incidents).collect()
     }
 
@@ -285,8 +285,9 @@ impl Panes {
 
     /// Returns whether a pane is rebuilt from its own history instead of a recorded screen.
     pub(crate) fn has_history(&self, id: PaneId) -> bool {
-        self.get(id)
-            .is_some_and(|slot| self.registry.fronts().has_history(&slot.spec.kind) || slot.pane.is_replayed())
+        self.get(id).is_some_and(|slot| {
+            self.registry.fronts().has_history(&slot.spec.kind) || slot.pane.recordable().is_replayed()
+        })
     }
 
     /// Returns the endpoints of the external service that a pane attaches to.
@@ -296,7 +297,7 @@ impl Panes {
 
     /// Returns whether one of the focused pane's prompts is taking text.
     pub(crate) fn is_prompting(&self, model: &Model) -> bool {
-        self.focused(model).is_some_and(|slot| slot.pane.prompts())
+        self.focused(model).is_some_and(|slot| slot.pane.controls().prompts())
     }
 
     pub(crate) fn epoch(&self) -> u64 {

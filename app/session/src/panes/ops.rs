@@ -119,8 +119,8 @@ impl Panes {
     pub(crate) fn context(&self, model: &Model) -> qd_mux::Context {
         let mut ctx = model.context();
         if let Some(s) = self.focused(model) {
-            ctx.scrolled = s.pane.is_scrolled();
-            ctx.has_selection = s.shown().has_selection();
+            ctx.scrolled = s.pane.scrollback().is_scrolled();
+            ctx.has_selection = s.shown().scrollback().has_selection();
             ctx.focused_dead = !s.is_alive();
         }
         ctx
@@ -128,7 +128,7 @@ impl Panes {
 
     /// Returns the working directory of a pane's process.
     pub(crate) fn cwd(&self, id: PaneId) -> Option<PathBuf> {
-        qd_pane::process_cwd(self.pane(id)?.pid()?)
+        qd_pane::process_cwd(self.pane(id)?.process().pid()?)
     }
 
     /// Returns the focused pane's working directory, or else the session's.
@@ -192,7 +192,7 @@ impl Panes {
         let slot = self.get(id)?;
         let traced = slot.spec.args.get("pid").and_then(|pid| pid.parse().ok());
         let started = slot.spec.args.get("started").and_then(|ticks| ticks.parse().ok());
-        let selected = slot.pane.selected_pid().filter(|pid| Some(*pid) != traced);
+        let selected = slot.pane.row_list().selected_pid().filter(|pid| Some(*pid) != traced);
         let found = match selected.map(|pid| self.registry.process_logs(pid, None)) {
             Some(Ok(action)) => Ok(action),
             // A selected child may have exited, and then shared the logs of the traced process.

@@ -172,7 +172,7 @@ impl Slot {
 
     /// Returns whether it has no PTY and has not crashed.
     pub(crate) fn is_native(&self) -> bool {
-        self.pane.fd().is_none() && self.crashed.is_none()
+        self.pane.process().fd().is_none() && self.crashed.is_none()
     }
 
     pub(super) fn is_shell(&self) -> bool {

@@ -21,7 +21,7 @@ impl Panes {
         if pane.is_dead() || slot.is_deferred() {
             return None;
         }
-        match pane.pid().filter(|_| slot.spec().kind == PaneSpec::TERMINAL) {
+        match pane.process().pid().filter(|_| slot.spec().kind == PaneSpec::TERMINAL) {
             // The session started it, and the user has not.
             Some(_) if !slot.is_used() && Role::from_spec(slot.spec()).is_some() => None,
             Some(pid) if runs_program(slot.spec()) => job::name(pid),
@@ -30,8 +30,8 @@ impl Panes {
                 // A crashed view cannot report on its engine.
                 let is_busy = slot.crash().is_some()
                     || self.is_service(id)
-                    || pane.running_work().is_some()
-                    || pane.upgrade_blocker().is_some();
+                    || pane.lifecycle().running_work().is_some()
+                    || pane.lifecycle().upgrade_blocker().is_some();
                 let info = model.pane(id).filter(|_| is_busy)?;
                 Some(escape_line(info.label()))
             }

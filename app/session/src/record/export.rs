@@ -248,7 +248,7 @@ impl Records {
             Some("har") => {
                 let har = panes
                     .pane(pane)
-                    .and_then(|pane| pane.har(from, to))
+                    .and_then(|pane| pane.recordable().har(from, to))
                     .ok_or("only a proxy pane has flows")?;
                 Box::new(move || {
                     let bytes = har()?;
@@ -308,7 +308,10 @@ impl Records {
         let recorded = panes
             .iter()
             .filter(|(id, slot)| slot.is_alive() && !self.is_left_out(*id));
-        let all = recorded.map(|(id, slot)| (self.source_of(id).to_owned(), slot.pane().log_excerpts(from, to)));
+        let all = recorded.map(|(id, slot)| {
+            let excerpts = slot.pane().recordable().log_excerpts(from, to);
+            (self.source_of(id).to_owned(), excerpts)
+        });
         all.filter(|(_, excerpts)| !excerpts.is_empty()).collect()
     }
 

@@ -252,7 +252,7 @@ impl Records {
         let from = self.source_of(pane);
         let filter = panes
             .pane(pane)
-            .and_then(|pane| pane.current_filter())
+            .and_then(|pane| pane.row_list().current_filter())
             .filter(|filter| !filter.is_empty());
         let filter = filter
             .map(|f| format!(" --filter {}", join_words(&[f])))

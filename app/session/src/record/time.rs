@@ -376,7 +376,8 @@ impl Records {
         panes: &Panes,
     ) -> impl FnOnce(&mut Timeline) + use<> {
         // Makes `go-back` return to the row that the jump started from.
-        if at.is_some() && panes.focused(model).and_then(|slot| slot.pane().selected_time()) == at {
+        let focused = panes.focused(model);
+        if at.is_some() && focused.and_then(|slot| slot.pane().row_list().selected_time()) == at {
             self.cursor.set(at);
         }
         let cursor = self.cursor.clone();

@@ -214,7 +214,7 @@ impl PaneTrack {
         slot.guarded(|pane| pane.draw(&mut frame, area, theme, Focus::Unfocused));
         // A pane that has crashed cannot name its areas.
         let unrecorded = slot
-            .guarded(|pane| pane.unrecorded_areas())
+            .guarded(|pane| pane.recordable().unrecorded_areas())
             .unwrap_or_else(|| vec![area]);
         let mut canvas = Canvas {
             frame: &mut frame,
@@ -226,7 +226,9 @@ impl PaneTrack {
         let title = format!("{title} {suffix}");
         let title = title.trim_end();
         let whole = self.wants != CaptureHint::Output || self.drawn.size != size;
-        let mut known = slot.guarded(|pane| pane.secret_texts()).unwrap_or_default();
+        let mut known = slot
+            .guarded(|pane| pane.recordable().secret_texts())
+            .unwrap_or_default();
         if shows_root_logs {
             let text = frame.to_text();
             let Ok(spans) = qd_root::secrets::find_quickly(text.as_bytes()) else {

@@ -205,7 +205,7 @@ impl Bars {
                 self.add(vec![Extension::RootView.into()], key, label);
             }
         } else if model.mode() == Mode::Nav {
-            let mut own = slot.map(|slot| slot.pane().hints()).unwrap_or_default();
+            let mut own = slot.map(|slot| slot.pane().controls().hints()).unwrap_or_default();
             let has_opener = model
                 .focused()
                 .is_some_and(|id| model.opener(id).is_some() || panes.covers_choice(id, model));

@@ -93,7 +93,7 @@ pub(super) fn draw_pane(
             title: &title,
             right: if is_sidebar { "" } else { &status },
             state,
-            scroll: s.shown().scroll(),
+            scroll: s.shown().scrollback().scroll(),
             ticks: &[],
         };
         if p.folded && state == FrameState::Normal && qd_pane::companions::Role::from_spec(&info.spec).is_some() {

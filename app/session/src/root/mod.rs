@@ -74,13 +74,13 @@ pub(crate) fn is_root_key(key: &KeyEvent, pane: PaneId, panes: &Panes) -> bool {
 /// Returns the key and its label, if the root view would show more in the focused pane.
 pub(crate) fn hint(model: &Model, panes: &Panes) -> Option<(String, String)> {
     let (id, pane) = model.focused().and_then(|id| Some((id, panes.pane(id)?)))?;
-    let is_useful = qd_root::is_offered() && (pane.is_restricted() || has_failed_to_open(id, panes));
-    (is_useful && !pane.prompts()).then(|| (KEY.to_string(), "root view".to_owned()))
+    let is_useful = qd_root::is_offered() && (pane.root_view().is_restricted() || has_failed_to_open(id, panes));
+    (is_useful && !pane.controls().prompts()).then(|| (KEY.to_string(), "root view".to_owned()))
 }
 
 /// Returns whether the root view would show more in a pane of the active tab.
 pub(crate) fn is_tab_restricted(model: &Model, panes: &Panes) -> bool {
-    let is_restricted = |id: &PaneId| panes.pane(*id).is_some_and(|pane| pane.is_restricted());
+    let is_restricted = |id: &PaneId| panes.pane(*id).is_some_and(|pane| pane.root_view().is_restricted());
     qd_root::is_offered()
         && model
             .active_tab()

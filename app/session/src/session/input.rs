@@ -410,7 +410,7 @@ impl Session {
             (Key::Enter, _) if dead && !crashed => self.run_actions(client, &[Action::RerunPane]),
             (Key::Char('c'), Mods::CTRL) if dead || crashed => self.run_actions(client, &[Action::ClosePane]),
             (Key::Esc, _) if (dead || crashed) && self.model.opener(id).is_some() => self.leave_view(client, id),
-            _ if slot.navigates() && !slot.pane().prompts() => {
+            _ if slot.navigates() && !slot.pane().controls().prompts() => {
                 if self.input_to(id, &InputEvent::Key(*key)) {
                     return;
                 }

@@ -211,7 +211,7 @@ impl Session {
             Choice::Change { title, argv } => self.chrome.open(confirm::change(&title, argv)),
             Choice::EditConfig => self.edit_config(client),
             Choice::PaneAction(pane, label) => {
-                let result = self.update_pane(pane, |pane| pane.run_action(&label));
+                let result = self.update_pane(pane, |pane| pane.controls_mut().run_action(&label));
                 if self.chrome.check(result) == Some(false) {
                     self.chrome
                         .toast(Level::Warn, format!("`{label}` is no longer available"));
@@ -331,7 +331,9 @@ impl Session {
     pub(super) fn console_op(&mut self, op: &ConsoleOp, pane: PaneId) -> Result<String> {
         match op {
             ConsoleOp::Timeline(filter) => self.open_timeline(filter, |_| {})?,
-            ConsoleOp::Around => self.show_around(self.panes.pane(pane).and_then(|pane| pane.selected_time()))?,
+            ConsoleOp::Around => {
+                self.show_around(self.panes.pane(pane).and_then(|pane| pane.row_list().selected_time()))?
+            }
             ConsoleOp::GoToAlert => self.show_around(Some(self.records.alert_time(&self.settings)?))?,
             ConsoleOp::Time(text) => self.records.set_time(text)?,
             ConsoleOp::TimeMenu => self.chrome.open(Purpose::Offer.with(pickers::TimeMenu)),
@@ -376,7 +378,7 @@ impl Session {
             ConsoleOp::SaveView(name) => {
                 let timeline = self.chrome.top_as::<Timeline>();
                 let filter = timeline.map(|timeline| timeline.filter().to_owned());
-                let filter = filter.or_else(|| self.panes.pane(pane)?.current_filter());
+                let filter = filter.or_else(|| self.panes.pane(pane)?.row_list().current_filter());
                 self.event_loop
                     .set_task(record::save_view(filter, name, &self.settings)?);
             }
@@ -398,8 +400,9 @@ impl Session {
         if let Some(timeline) = self.chrome.top_as::<Timeline>() {
             return Ok(timeline.set_filter(text).map_err(|e| e.render(text))?);
         }
-        if self.panes.pane(id).is_some_and(|pane| pane.current_filter().is_some()) {
-            return self.call_pane(id, |pane| pane.apply_filter(text));
+        let filter = self.panes.pane(id).and_then(|pane| pane.row_list().current_filter());
+        if filter.is_some() {
+            return self.call_pane(id, |pane| pane.row_list_mut().apply_filter(text));
         }
         let own = Query::source_term(self.records.source_of(id));
         let filter = if qd_core::filter::has_alternatives(text) {
@@ -474,7 +477,7 @@ impl Session {
             }
             IncidentTarget::Finding(pane, record) => {
                 self.perform(None, Action::FocusPane(pane).into())?;
-                self.call_pane(pane, |pane| pane.reveal(&record))?;
+                self.call_pane(pane, |pane| pane.row_list_mut().reveal(&record))?;
             }
         }
         self.records.finish_incident_visit(&self.model);
@@ -488,6 +491,6 @@ impl Session {
             return Ok(());
         };
         self.perform(None, Action::FocusPane(id).into())?;
-        self.call_pane(id, |pane| pane.reveal(record))
+        self.call_pane(id, |pane| pane.row_list_mut().reveal(record))
     }
 }

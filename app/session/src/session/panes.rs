@@ -615,7 +615,7 @@ impl Session {
     fn go_to(&mut self, id: PaneId, part: u32, line: u64) {
         if self.jump_to(id) {
             self.panes.touch(id);
-            let result = self.call_pane(id, |pane| pane.go_to(Some(part), line));
+            let result = self.call_pane(id, |pane| pane.searchable().go_to(Some(part), line));
             self.after_update(id);
             self.chrome.check(result);
         }

@@ -334,7 +334,8 @@ impl Session {
             let must_reopen = if root::has_failed_to_open(id, &self.panes) {
                 is_on
             } else {
-                matches!(self.update_pane(id, |pane| pane.root_view_changed()), Ok(Err(_)))
+                let adapted = self.update_pane(id, |pane| pane.root_view_mut().root_view_changed());
+                matches!(adapted, Ok(Err(_)))
             };
             if must_reopen {
                 self.respawn(id);

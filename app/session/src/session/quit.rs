@@ -102,9 +102,9 @@ impl Session {
 
     /// Returns whether a pane takes no text, so that `q` is free.
     fn is_browsing(&self, id: PaneId) -> bool {
-        self.panes
-            .get(id)
-            .is_some_and(|slot| !slot.is_alive() || (slot.navigates() || slot.is_deferred()) && !slot.pane().prompts())
+        self.panes.get(id).is_some_and(|slot| {
+            !slot.is_alive() || (slot.navigates() || slot.is_deferred()) && !slot.pane().controls().prompts()
+        })
     }
 
     fn work_in(&self, id: PaneId) -> Option<String> {

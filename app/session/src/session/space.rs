@@ -99,8 +99,9 @@ impl SpaceState {
 
 /// Returns whether a terminal must keep its size. Only a full-screen program overrules the user's move of the focus.
 fn is_busy(slot: &mut Slot, is_requested: bool, now: Instant) -> bool {
-    let is_in_use =
-        slot.has_recent_input(now, TYPING_PAUSE) || slot.pane().is_scrolled() || slot.pane().has_selection();
+    let is_in_use = slot.has_recent_input(now, TYPING_PAUSE)
+        || slot.pane().scrollback().is_scrolled()
+        || slot.pane().scrollback().has_selection();
     let Some(terminal) = slot.terminal().map(|pane| pane.engine()) else {
         return false;
     };
@@ -190,12 +191,12 @@ impl Session {
         let native = |pane: PaneId| self.panes.get(pane).filter(|slot| slot.is_native());
         let mut counts = panes
             .iter()
-            .filter_map(|pane| Some((*pane, native(*pane)?.pane().problem_count())));
+            .filter_map(|pane| Some((*pane, native(*pane)?.pane().monitor().problem_count())));
         let unvisited = self.space.track(counts.find(|(_, count)| *count > 0), focused, now);
         let urgent = native(focused)
             .map(|_| focused)
             .or(unvisited.filter(|pane| panes.contains(pane)));
-        let hides_rows = |pane: &PaneId| native(*pane).is_some_and(|slot| slot.pane().hidden_row_count() > 0);
+        let hides_rows = |pane: &PaneId| native(*pane).is_some_and(|slot| slot.pane().monitor().hidden_row_count() > 0);
         let cramped = panes.iter().copied().find(hides_rows);
         let loan = &mut self.space.loan;
         loan.borrower.take_if(|pane| native(*pane).is_none());

@@ -44,12 +44,12 @@ pub(crate) fn list_panes(format: Format, model: &mut Model, panes: &Panes, clien
                 let (Some(info), Some(slot)) = (model.pane(pane), panes.get(pane)) else {
                     continue;
                 };
-                let (waits, store) = (pane != p.pane, slot.pane().store_address());
+                let (waits, store) = (pane != p.pane, slot.pane().lifecycle().store_address());
                 let mut row = json!({
                     "id": pane.0, "tab_id": tab.id.0, "tab_position": position, "tab_name": tab.name,
                     "kind": info.spec.kind, "title": info.label(),
                     "focused": p.focused && active == Some(tab.id) && !waits,
-                    "pid": slot.pane().pid(), "exited": slot.pane().is_dead(), "crashed": slot.crash(),
+                    "pid": slot.pane().process().pid(), "exited": slot.pane().is_dead(), "crashed": slot.crash(),
                     "x": p.inner.x, "y": p.inner.y, "columns": p.inner.w, "rows": p.inner.h,
                     "floating": p.floating, "pinned": tab.is_pinned(p.pane), "folded": p.folded, "waiting": waits,
                     "lazy": slot.is_lazy(), "marked": model.group().contains(&pane),

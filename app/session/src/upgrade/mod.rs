@@ -101,7 +101,7 @@ fn blockers(obstacle: Option<&String>, model: &Model, panes: &Panes) -> Vec<Stri
         let is_running = !slot.pane().is_dead() && !slot.is_deferred();
         let has_state = is_running && kind.is_some_and(|kind| kind.has_handover_state);
         let obstacle = obstacle.filter(|_| has_state).cloned();
-        if let Some(reason) = obstacle.or_else(|| slot.pane().upgrade_blocker()) {
+        if let Some(reason) = obstacle.or_else(|| slot.pane().lifecycle().upgrade_blocker()) {
             let label = model.pane(id).map(|pane| pane.label()).unwrap_or_default();
             let blocked = by_reason.entry(reason).or_default();
             blocked.push(format!("pane {} ({label})", id.0));
@@ -115,12 +115,15 @@ fn blockers(obstacle: Option<&String>, model: &Model, panes: &Panes) -> Vec<Stri
 pub(crate) fn suspend_engines(panes: &mut Panes) -> Vec<String> {
     let mut losses = Vec::new();
     for (id, slot) in panes.iter_mut().filter(|_| handover::in_progress()) {
-        if let Some(filter) = slot.pane().current_filter().filter(|filter| !filter.is_empty())
+        let filter = slot.pane().row_list().current_filter();
+        if let Some(filter) = filter.filter(|filter| !filter.is_empty())
             && let Err(e) = handover::save_state(&id.0.to_string(), "filter", filter.as_bytes())
         {
             losses.push(format!("pane {}: its filter was cleared: {e}", id.0));
         }
-        let lost = slot.guarded(|pane| pane.suspend(&id.0.to_string())).unwrap_or_default();
+        let lost = slot
+            .guarded(|pane| pane.lifecycle_mut().suspend(&id.0.to_string()))
+            .unwrap_or_default();
         losses.extend(lost.iter().map(|loss| format!("pane {}: {loss}", id.0)));
     }
     panes.registry().shut_down(STOP_TIMEOUT);
@@ -279,11 +282,12 @@ impl Upgrade {
             .extend(String::from_utf8_lossy(&earlier).lines().map(str::to_owned));
         for (id, slot) in panes.iter_mut() {
             if let Some(filter) = handover::take_state(&id.0.to_string(), "filter")
-                && let Some(Err(e)) = slot.guarded(|pane| pane.apply_filter(&String::from_utf8_lossy(&filter)))
+                && let Some(Err(e)) =
+                    slot.guarded(|pane| pane.row_list_mut().apply_filter(&String::from_utf8_lossy(&filter)))
             {
                 chrome.log(Level::Warn, &format!("cannot restore the filter of pane {}: {e}", id.0));
             }
-            for loss in slot.pane().upgrade_losses() {
+            for loss in slot.pane().lifecycle().upgrade_losses() {
                 self.losses.push(format!("pane {}: {loss}", id.0));
             }
         }

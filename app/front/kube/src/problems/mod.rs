@@ -14,7 +14,12 @@ use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, Canvas, ResourcePane, View};
 use qd_mux::{Action, Mode, PaneSpec};
-use qd_pane::{Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, Refused, incident::Incident, option};
+use qd_pane::{
+    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, Refused,
+    capability::{Controls, Lifecycle, Monitor, Recordable, RowList},
+    incident::Incident,
+    option,
+};
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
@@ -212,68 +217,6 @@ impl Pane for ClusterPane {
         self.shown_mut().act(action)
     }
 
-    fn actions(&self) -> Vec<ActionSpec<()>> {
-        let mut all = self.shown().actions();
-        all.extend((!self.shows_problems).then(|| ActionSpec::new("Tab", SHOW_PROBLEMS, ())));
-        all
-    }
-
-    fn unclassified_actions(&self) -> Vec<String> {
-        [
-            self.resources.unclassified_actions(),
-            self.problems.unclassified_actions(),
-        ]
-        .concat()
-    }
-
-    fn run_action(&mut self, label: &str) -> bool {
-        if label == SHOW_PROBLEMS {
-            self.show_problems();
-            return true;
-        }
-        let is_known = self.shown_mut().run_action(label);
-        self.follow_requests();
-        is_known
-    }
-
-    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
-        let field = |name| record.get(name).map(|value| value.to_string());
-        let (Some(rule), Some(subject)) = (field("rule"), field("subject")) else {
-            return self.resources.reveal(record);
-        };
-        self.show_problems();
-        if let Some(key) = self
-            .problems
-            .view
-            .finding_key(field("incident").as_deref(), &rule, &subject)
-        {
-            self.problems.apply_filter("")?;
-            self.problems.cx.select(key);
-            self.problems.refresh();
-        }
-        Ok(())
-    }
-
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.problems.view.incidents()
-    }
-
-    fn selected_time(&self) -> Option<Timestamp> {
-        self.shown().selected_time()
-    }
-
-    fn current_filter(&self) -> Option<String> {
-        self.shown().current_filter()
-    }
-
-    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
-        self.shown_mut().apply_filter(text)
-    }
-
-    fn secret_texts(&self) -> Vec<String> {
-        self.resources.secret_texts()
-    }
-
     fn status(&self) -> String {
         self.shown().status()
     }
@@ -306,10 +249,6 @@ impl Pane for ClusterPane {
         self.resources.restart()
     }
 
-    fn upgrade_blocker(&self) -> Option<String> {
-        self.resources.upgrade_blocker()
-    }
-
     fn is_dead(&self) -> bool {
         false
     }
@@ -326,19 +265,115 @@ impl Pane for ClusterPane {
         self.shown().home()
     }
 
+    fn due(&self) -> Option<Instant> {
+        self.shown().due()
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
+    }
+
+    fn row_list(&self) -> &dyn RowList {
+        self
+    }
+
+    fn row_list_mut(&mut self) -> &mut dyn RowList {
+        self
+    }
+
+    fn recordable(&self) -> &dyn Recordable {
+        self.resources.recordable()
+    }
+
+    fn monitor(&self) -> &dyn Monitor {
+        self
+    }
+
+    fn lifecycle(&self) -> &dyn Lifecycle {
+        self.resources.lifecycle()
+    }
+
+    fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
+        self.resources.lifecycle_mut()
+    }
+}
+
+impl Controls for ClusterPane {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        let mut all = self.shown().controls().actions();
+        all.extend((!self.shows_problems).then(|| ActionSpec::new("Tab", SHOW_PROBLEMS, ())));
+        all
+    }
+
+    fn unclassified_actions(&self) -> Vec<String> {
+        [
+            self.resources.unclassified_actions(),
+            self.problems.unclassified_actions(),
+        ]
+        .concat()
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        if label == SHOW_PROBLEMS {
+            self.show_problems();
+            return true;
+        }
+        let is_known = self.shown_mut().controls_mut().run_action(label);
+        self.follow_requests();
+        is_known
+    }
+
     fn prompts(&self) -> bool {
-        self.shown().prompts()
+        self.shown().controls().prompts()
     }
 
     fn hints(&self) -> Vec<(String, String)> {
-        let mut hints = self.shown().hints();
+        let mut hints = self.shown().controls().hints();
         if !self.shows_problems && !KubeView::has_keys(&self.resources) {
             hints.insert(hints.len().min(2), ("Tab".to_owned(), "problems".to_owned()));
         }
         hints
     }
+}
 
-    fn due(&self) -> Option<Instant> {
-        self.shown().due()
+impl RowList for ClusterPane {
+    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
+        let field = |name| record.get(name).map(|value| value.to_string());
+        let (Some(rule), Some(subject)) = (field("rule"), field("subject")) else {
+            return self.resources.reveal(record);
+        };
+        self.show_problems();
+        if let Some(key) = self
+            .problems
+            .view
+            .finding_key(field("incident").as_deref(), &rule, &subject)
+        {
+            self.problems.apply_filter("")?;
+            self.problems.cx.select(key);
+            self.problems.refresh();
+        }
+        Ok(())
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.shown().row_list().selected_time()
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        self.shown().row_list().current_filter()
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.shown_mut().row_list_mut().apply_filter(text)
+    }
+}
+
+impl Monitor for ClusterPane {
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        self.problems.view.incidents()
     }
 }

@@ -6,8 +6,8 @@ use qd_frame::{Frame, Style};
 use qd_kit::{ActionSpec, Canvas, Field, FieldKind};
 use qd_mux::{Action, PaneSpec};
 use qd_pane::{
-    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option,
-    unsupported,
+    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, TimeMode, base_dir,
+    capability::Controls, option, unsupported,
 };
 use qd_plugin::{BACKGROUND, FOREGROUND, ORANGE, Picture, Plugin, PluginConfig, SELECTION};
 use qd_plugin_protocol::{location::plugin_name, session::PluginHandle};
@@ -219,14 +219,6 @@ impl Pane for PluginPane {
             .ok_or("the plugin did not accept the input".into())
     }
 
-    fn actions(&self) -> Vec<ActionSpec<()>> {
-        vec![ActionSpec::new("", RESTART, ())]
-    }
-
-    fn run_action(&mut self, label: &str) -> bool {
-        label == RESTART && self.restart().is_ok()
-    }
-
     fn status(&self) -> String {
         match &self.failure {
             // A bar has no room for the message, so the session reports it.
@@ -266,5 +258,23 @@ impl Pane for PluginPane {
             format!("{}\n", text.trim_end())
         };
         picture.rows.iter().map(line).collect()
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
+    }
+}
+
+impl Controls for PluginPane {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        vec![ActionSpec::new("", RESTART, ())]
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        label == RESTART && self.restart().is_ok()
     }
 }

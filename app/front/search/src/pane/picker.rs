@@ -6,7 +6,7 @@ use qd_core::{Supervisor, Wake};
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, ResourcePane};
 use qd_mux::{Action, Mode, PaneSpec};
-use qd_pane::{Cursor, Focus, Pane, PaneEvent, Refused, TimeCursor, state_dir};
+use qd_pane::{Cursor, Focus, Pane, PaneEvent, Refused, TimeCursor, capability::Controls, state_dir};
 use qd_search_live::{
     Source,
     engine::{Config, State},
@@ -35,12 +35,6 @@ impl SearchPane {
         let mut view = SearchView::start(supervisor, Arc::clone(&wake), config, root)?;
         (view.is_picker, view.opens_preview) = (true, true);
         Ok(Self(ResourcePane::new(view, time, wake)))
-    }
-
-    /// Returns whether the user has finished with the picker.
-    #[must_use]
-    pub const fn wants_to_leave(&self) -> bool {
-        self.0.view.wants_to_close
     }
 }
 
@@ -86,20 +80,20 @@ impl Pane for SearchPane {
         is_used || is_esc
     }
 
-    fn wants_to_close(&self) -> bool {
-        self.wants_to_leave()
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
     }
 
     forward! {
         fn kind(&self) -> &str;
-        fn actions(&self) -> Vec<ActionSpec<()>>;
         fn status(&self) -> String;
         fn is_dead(&self) -> bool;
         fn screen_text(&self) -> String;
         fn home(&self) -> Mode;
-        fn unclassified_actions(&self) -> Vec<String>;
-        fn prompts(&self) -> bool;
-        fn hints(&self) -> Vec<(String, String)>;
         fn due(&self) -> Option<Instant>;
     }
 
@@ -107,8 +101,33 @@ impl Pane for SearchPane {
         fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor;
         fn resize(&mut self, size: Size);
         fn act(&mut self, action: &Action) -> Result<(), Refused>;
-        fn run_action(&mut self, label: &str) -> bool;
         fn events(&mut self) -> Vec<PaneEvent>;
         fn restart(&mut self) -> Result<(), Refused>;
+    }
+}
+
+impl Controls for SearchPane {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        self.0.actions()
+    }
+
+    fn unclassified_actions(&self) -> Vec<String> {
+        self.0.unclassified_actions()
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        self.0.run_action(label)
+    }
+
+    fn hints(&self) -> Vec<(String, String)> {
+        self.0.hints()
+    }
+
+    fn prompts(&self) -> bool {
+        self.0.prompts()
+    }
+
+    fn wants_to_close(&self) -> bool {
+        self.0.view.wants_to_close
     }
 }

@@ -75,7 +75,7 @@ impl Palette {
         if let Some(id) = pane
             && let Some(slot) = panes.get_mut(id).filter(|slot| slot.crash().is_none())
         {
-            let mut actions = slot.guarded(|pane| pane.actions()).unwrap_or_default();
+            let mut actions = slot.guarded(|pane| pane.controls().actions()).unwrap_or_default();
             actions.retain(|action| action.is_in_menu);
             entries.extend(actions.into_iter().map(|action| entries::pane_action(id, action)));
         }
