@@ -117,7 +117,7 @@ impl TableAreas {
     unused_variables,
     reason = "the default methods name their parameters for implementors"
 )]
-pub trait View: Sized {
+pub trait View: Sized + 'static {
     /// The item that a row stands for.
     type Item: Clone;
     /// An action. One that is confirmed or typed later should carry its target, since the selection may move.

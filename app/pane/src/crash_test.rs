@@ -11,7 +11,7 @@ use qd_mux::PaneSpec;
 use qd_tty::Rect;
 use qd_ui::Role;
 
-use crate::{Cursor, Focus, Pane, PaneKind, Refused, kind::OpenContext, resource::SessionHooks};
+use crate::{Cursor, Focus, Pane, PaneKind, Refused, SessionHooks, kind::OpenContext};
 
 pub(crate) const KIND: PaneKind = PaneKind::threaded("test", "counts, and crashes on p (engine) and d (drawing)", open);
 

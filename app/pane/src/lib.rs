@@ -15,6 +15,7 @@ mod front;
 mod frozen;
 pub mod guard;
 mod history;
+mod hooks;
 pub mod incident;
 mod kind;
 pub mod log_scheme;
@@ -36,6 +37,7 @@ pub use copy::copied_message;
 pub use front::{Engine, Extension, Front, Fronts, RecordFields};
 pub use frozen::FrozenScreen;
 pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recording};
+pub use hooks::{MonitorHooks, RecordingHooks, RootViewHooks, ScreenHooks, SearchHooks, SessionHooks, SessionLinks};
 pub use kind::{
     Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
 };
@@ -43,7 +45,6 @@ pub use opener::PaneOpener;
 pub use pane::{Pane, part_id, unsupported};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};
 pub use registry::{ChannelProvider, PaneRegistry, ProcessLogs, SessionSearch, TestKinds, panic_message};
-pub use resource::SessionHooks;
 pub use runtime::start_runtime;
 pub use screen::Screen;
 pub use terminal::{CopyOnSelect, ProcessOwner, SearchDirection, TerminalOptions, TerminalPane, process_cwd};

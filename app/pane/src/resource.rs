@@ -4,152 +4,18 @@ use std::{sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
-use qd_kit::{ActionSpec, Context, ResourcePane, Scroll, View};
+use qd_kit::{ActionSpec, ResourcePane, Scroll, View};
 use qd_mux::{Action, Mode};
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
 use crate::{
-    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen,
+    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, SessionHooks,
     capability::{Controls, Lifecycle, Monitor, Recordable, RootViewAware, RowList, Scrollback, Searchable},
     companions::Companions,
     incident::Incident,
     pane::unsupported,
 };
-
-/// A view's optional links to search, the recorder and upgrades. Each method serves the [`Pane`] method of its name.
-#[expect(
-    unused_variables,
-    missing_docs,
-    reason = "the default methods name their parameters for implementors, and `Pane` documents them"
-)]
-pub trait SessionHooks: View {
-    fn resize(&mut self, size: Size) {}
-
-    /// Reacts to the pane gaining or losing the session's focus.
-    fn focus_changed(&mut self, focus: Focus) {}
-
-    /// Handles an action before the kit does, which only knows scrolling.
-    fn act(&mut self, action: &Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
-        None
-    }
-
-    /// Collects events that must reach the session even while the pane is hidden.
-    fn poll_events(&mut self, cx: &mut Context<Self>) {}
-
-    fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
-        pane.filter()
-    }
-
-    fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
-        pane.set_filter(text).map_err(|error| Refused(error.message))
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Err(Refused("this pane has no lines to go to".to_owned()))
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        None
-    }
-
-    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
-        Vec::new()
-    }
-
-    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
-        LogExcerpts::new()
-    }
-
-    fn is_replayed(&self) -> bool {
-        false
-    }
-
-    fn copy_text(&self, cx: &Context<Self>) -> Option<String> {
-        None
-    }
-
-    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
-        None
-    }
-
-    fn store_address(&self) -> Option<Result<String, String>> {
-        None
-    }
-
-    fn problem_count(&self) -> usize {
-        0
-    }
-
-    fn companions(&self) -> Option<Arc<Companions>> {
-        None
-    }
-
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        None
-    }
-
-    fn hidden_row_count(&self, cx: &Context<Self>) -> usize {
-        0
-    }
-
-    fn changed_options(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
-
-    fn is_restricted(&self) -> bool {
-        false
-    }
-
-    fn root_view_changed(&mut self, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    fn running_work(&self) -> Option<String> {
-        None
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        None
-    }
-
-    fn suspend(&mut self, scope: &str) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn upgrade_losses(&self) -> &[String] {
-        &[]
-    }
-
-    /// Returns text that replaces the drawn screen, with or without scrollback.
-    fn text(&self, with_scrollback: bool, cx: &Context<Self>) -> Option<String> {
-        None
-    }
-
-    fn screen(&mut self, cx: &mut Context<Self>) -> Option<&mut dyn Screen> {
-        None
-    }
-
-    fn has_selection(&self) -> bool {
-        false
-    }
-
-    fn scroll(&self, cx: &Context<Self>) -> Option<qd_ui::pane_frame::Scroll> {
-        None
-    }
-
-    fn is_scrolled(&self) -> bool {
-        false
-    }
-}
 
 /// Runs a request on an up-to-date pane, then applies what the view changed.
 fn with_update<V: View, T>(pane: &mut ResourcePane<V>, request: impl FnOnce(&mut ResourcePane<V>) -> T) -> T {
@@ -233,7 +99,7 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
     }
 
     fn screen(&mut self) -> Option<&mut dyn Screen> {
-        self.view.screen(&mut self.cx)
+        V::LINKS.screen.get_mut(&mut self.view).screen(&mut self.cx)
     }
 
     fn controls(&self) -> &dyn Controls {
@@ -273,11 +139,11 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
     }
 
     fn lifecycle(&self) -> &dyn Lifecycle {
-        self
+        V::LINKS.lifecycle.get(&self.view)
     }
 
     fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
-        self
+        V::LINKS.lifecycle.get_mut(&mut self.view)
     }
 
     fn scrollback(&self) -> &dyn Scrollback {
@@ -335,100 +201,81 @@ impl<V: SessionHooks> RowList for ResourcePane<V> {
 
 impl<V: SessionHooks> Searchable for ResourcePane<V> {
     fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
+        with_update(self, |pane| {
+            V::LINKS.search.get_mut(&mut pane.view).go_to(part, line, &mut pane.cx)
+        })
     }
 
     fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        self.view.source(id, title)
+        V::LINKS.search.get_mut(&mut self.view).source(id, title)
     }
 }
 
 impl<V: SessionHooks> Recordable for ResourcePane<V> {
     fn secret_texts(&self) -> Vec<String> {
-        self.view.secret_texts(&self.cx)
+        V::LINKS.recording.get(&self.view).secret_texts(&self.cx)
     }
 
     fn unrecorded_areas(&self) -> Vec<Rect> {
-        V::unrecorded_areas(self)
+        V::LINKS.recording.get(&self.view).unrecorded_areas(self)
     }
 
     fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
-        self.view.har(from, to)
+        V::LINKS.recording.get(&self.view).har(from, to)
     }
 
     fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
-        self.view.log_excerpts(from, to)
+        V::LINKS.recording.get(&self.view).log_excerpts(from, to)
     }
 
     fn is_replayed(&self) -> bool {
-        self.view.is_replayed()
+        V::LINKS.recording.get(&self.view).is_replayed()
     }
 }
 
 impl<V: SessionHooks> Monitor for ResourcePane<V> {
     fn problem_count(&self) -> usize {
-        self.view.problem_count()
+        V::LINKS.monitor.get(&self.view).problem_count()
     }
 
     fn companions(&self) -> Option<Arc<Companions>> {
-        self.view.companions()
+        V::LINKS.monitor.get(&self.view).companions()
     }
 
     fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.view.incidents()
+        V::LINKS.monitor.get(&self.view).incidents()
     }
 
     fn hidden_row_count(&self) -> usize {
-        self.view.hidden_row_count(&self.cx)
+        V::LINKS.monitor.get(&self.view).hidden_row_count(&self.cx)
     }
 }
 
 impl<V: SessionHooks> RootViewAware for ResourcePane<V> {
     fn is_restricted(&self) -> bool {
-        self.view.is_restricted()
+        V::LINKS.root_view.get(&self.view).is_restricted()
     }
 
     fn root_view_changed(&mut self) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
-    }
-}
-
-impl<V: SessionHooks> Lifecycle for ResourcePane<V> {
-    fn store_address(&self) -> Option<Result<String, String>> {
-        self.view.store_address()
-    }
-
-    fn changed_options(&self) -> Vec<(String, String)> {
-        self.view.changed_options()
-    }
-
-    fn running_work(&self) -> Option<String> {
-        self.view.running_work()
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        self.view.upgrade_blocker()
-    }
-
-    fn suspend(&mut self, scope: &str) -> Vec<String> {
-        self.view.suspend(scope)
-    }
-
-    fn upgrade_losses(&self) -> &[String] {
-        self.view.upgrade_losses()
+        with_update(self, |pane| {
+            V::LINKS
+                .root_view
+                .get_mut(&mut pane.view)
+                .root_view_changed(&mut pane.cx)
+        })
     }
 }
 
 impl<V: SessionHooks> Scrollback for ResourcePane<V> {
     fn has_selection(&self) -> bool {
-        self.view.has_selection()
+        V::LINKS.screen.get(&self.view).has_selection()
     }
 
     fn is_scrolled(&self) -> bool {
-        self.view.is_scrolled()
+        V::LINKS.screen.get(&self.view).is_scrolled()
     }
 
     fn scroll(&self) -> Option<qd_ui::pane_frame::Scroll> {
-        self.view.scroll(&self.cx)
+        V::LINKS.screen.get(&self.view).scroll(&self.cx)
     }
 }

@@ -9,7 +9,9 @@ use qd_core::{Handle, Policy, Record};
 use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, InputError, Line, Prompt, Row, View, format, line};
 use qd_mux::PaneSpec;
 use qd_pane::{
-    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode, base_dir,
+    capability::Lifecycle,
+    option,
     view::{EngineGuard, new_tab, pane_spec},
 };
 use qd_ui::Role;
@@ -280,6 +282,8 @@ impl View for BuildView {
 }
 
 impl SessionHooks for BuildView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.lifecycle();
+
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         cx.show_tab(TASKS);
         record
@@ -288,7 +292,9 @@ impl SessionHooks for BuildView {
             .for_each(|task| cx.select(task.as_ref().text()));
         Ok(())
     }
+}
 
+impl Lifecycle for BuildView {
     fn upgrade_blocker(&self) -> Option<String> {
         self.handle
             .snapshot()

@@ -24,7 +24,8 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode,
+    capability::Lifecycle,
     change::{Change, ChangeLog},
     option,
     view::{EngineGuard, no_match_text},
@@ -536,22 +537,11 @@ impl View for ContainerView {
 }
 
 impl SessionHooks for ContainerView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view().lifecycle();
+
     /// Records a change when it ends, also if the user has gone to another tab.
     fn poll_events(&mut self, cx: &mut Context) {
         self.collect_replies(cx);
-    }
-
-    fn is_restricted(&self) -> bool {
-        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
-    }
-
-    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
-        self.handle.restart();
-        Ok(())
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        (self.removal.as_ref()).map(|_| "the containers pane is removing resources".to_owned())
     }
 
     fn resize(&mut self, size: Size) {
@@ -572,5 +562,22 @@ impl SessionHooks for ContainerView {
         cx.select(id);
         cx.open_detail();
         Ok(())
+    }
+}
+
+impl RootViewHooks for ContainerView {
+    fn is_restricted(&self) -> bool {
+        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.handle.restart();
+        Ok(())
+    }
+}
+
+impl Lifecycle for ContainerView {
+    fn upgrade_blocker(&self) -> Option<String> {
+        (self.removal.as_ref()).map(|_| "the containers pane is removing resources".to_owned())
     }
 }

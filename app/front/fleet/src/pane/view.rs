@@ -13,7 +13,7 @@ use qd_kit::{
     ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
     guard::Access, line,
 };
-use qd_pane::SessionHooks;
+use qd_pane::{RecordingHooks, SessionHooks, SessionLinks};
 use qd_tty::Size;
 use qd_ui::Role;
 
@@ -509,6 +509,10 @@ impl View for FleetView {
 }
 
 impl SessionHooks for FleetView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording();
+}
+
+impl RecordingHooks for FleetView {
     /// A server chooses the text of its prompts, which may have a challenge or a link for logging in. Hosts mark
     /// the secrets of their entries and patterns.
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {

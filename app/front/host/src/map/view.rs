@@ -10,7 +10,7 @@ use qd_kit::{
 };
 use qd_map_view::{Direction, ServiceMap};
 use qd_pane::{
-    SessionHooks,
+    MonitorHooks, RecordingHooks, RootViewHooks, SessionHooks, SessionLinks,
     companions::{Companions, Role},
     incident::Incident,
 };
@@ -150,13 +150,23 @@ impl View for MapView {
 }
 
 impl SessionHooks for MapView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording().monitor().root_view();
+
     fn poll_events(&mut self, cx: &mut Context) {
         self.update_incidents();
         if self.companions.is_some() {
             self.update_companions(cx);
         }
     }
+}
 
+impl RecordingHooks for MapView {
+    fn is_replayed(&self) -> bool {
+        self.source.engine().is_none()
+    }
+}
+
+impl MonitorHooks for MapView {
     fn companions(&self) -> Option<Arc<Companions>> {
         self.companions.clone()
     }
@@ -164,11 +174,9 @@ impl SessionHooks for MapView {
     fn incidents(&self) -> Option<Arc<[Incident]>> {
         self.source.engine().map(|_| Arc::clone(&self.incidents))
     }
+}
 
-    fn is_replayed(&self) -> bool {
-        self.source.engine().is_none()
-    }
-
+impl RootViewHooks for MapView {
     fn is_restricted(&self) -> bool {
         self.source.engine().is_some()
     }

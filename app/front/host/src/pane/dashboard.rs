@@ -6,7 +6,7 @@ use std::{cell::RefCell, sync::Arc};
 use qd_core::TimeContext;
 use qd_host_model::{Finding, HostState};
 use qd_kit::{Canvas, Focus, Line, TableAreas, format, indent, line, row_at};
-use qd_pane::{SessionHooks, view::no_match_text};
+use qd_pane::{MonitorHooks, view::no_match_text};
 use qd_tty::Rect;
 use qd_ui::Role;
 use qd_watch_tables::{Item, Query, Row, Table, TableKind};

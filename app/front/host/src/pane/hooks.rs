@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use qd_core::{Record, Timestamp};
 use qd_host_model::Finding;
-use qd_pane::{Refused, SessionHooks, incident::Incident};
+use qd_pane::{MonitorHooks, Refused, RootViewHooks, SessionHooks, SessionLinks, incident::Incident};
 use qd_watch_tables::Item;
 
 use qd_tty::Size;
@@ -44,6 +44,8 @@ impl HostView {
 }
 
 impl SessionHooks for HostView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.monitor().root_view();
+
     fn resize(&mut self, size: Size) {
         self.size = size;
     }
@@ -53,6 +55,25 @@ impl SessionHooks for HostView {
         self.finish_log_lookups(cx);
     }
 
+    fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
+        let (Some(rule), Some(subject)) = (record.get("rule"), record.get("subject")) else {
+            return Ok(());
+        };
+        self.revealed = Some(FindingRecord {
+            rule: rule.to_string(),
+            subject: subject.to_string(),
+            time: record.wall(),
+            cursor: self.at,
+        });
+        cx.show_tab(FINDINGS);
+        let list = self.change_list(FINDINGS, cx);
+        (list.filter_text, list.query.filter) = Default::default();
+        self.select_revealed(cx);
+        Ok(())
+    }
+}
+
+impl MonitorHooks for HostView {
     fn problem_count(&self) -> usize {
         let rows = self
             .state()
@@ -75,30 +96,15 @@ impl SessionHooks for HostView {
             0
         }
     }
+}
 
+impl RootViewHooks for HostView {
     fn is_restricted(&self) -> bool {
         self.source.engine().is_some()
     }
 
     fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
         self.logs.reset();
-        Ok(())
-    }
-
-    fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
-        let (Some(rule), Some(subject)) = (record.get("rule"), record.get("subject")) else {
-            return Ok(());
-        };
-        self.revealed = Some(FindingRecord {
-            rule: rule.to_string(),
-            subject: subject.to_string(),
-            time: record.wall(),
-            cursor: self.at,
-        });
-        cx.show_tab(FINDINGS);
-        let list = self.change_list(FINDINGS, cx);
-        (list.filter_text, list.query.filter) = Default::default();
-        self.select_revealed(cx);
         Ok(())
     }
 }

@@ -12,7 +12,10 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_os::process::{Field, Stat};
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option, view::refused};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode, option,
+    view::refused,
+};
 use qd_tty::Rect;
 use qd_ui::{Glyphs, Role};
 use qd_why::{Answer, Check, Outcome, Question, Target};
@@ -356,6 +359,14 @@ impl View for WhyView {
 }
 
 impl SessionHooks for WhyView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
+
+    fn text(&self, with_scrollback: bool, _: &Context) -> Option<String> {
+        with_scrollback.then(|| plain_text(&self.lines(None, Glyphs::Unicode)))
+    }
+}
+
+impl RootViewHooks for WhyView {
     fn is_restricted(&self) -> bool {
         true
     }
@@ -365,10 +376,6 @@ impl SessionHooks for WhyView {
             cx.info("r investigates as root");
         }
         Ok(())
-    }
-
-    fn text(&self, with_scrollback: bool, _: &Context) -> Option<String> {
-        with_scrollback.then(|| plain_text(&self.lines(None, Glyphs::Unicode)))
     }
 }
 

@@ -13,7 +13,8 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
-    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
+    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode,
+    base_dir, option,
     view::{EngineGuard, no_match_text},
 };
 use qd_ui::Role;
@@ -358,6 +359,20 @@ impl View for KernelView {
 }
 
 impl SessionHooks for KernelView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        let reports = self.snapshot.reports.entries().iter();
+        let is_same =
+            |entry: &&Arc<Entry>| entry.message() == record.body() && entry.wall_time() <= Some(record.wall());
+        let id = reports.filter(is_same).map(|entry| entry.id).next_back();
+        self.show_entry(REPORTS, id.ok_or("the report is no longer in the log")?, cx);
+        cx.open_detail();
+        Ok(())
+    }
+}
+
+impl RootViewHooks for KernelView {
     fn is_restricted(&self) -> bool {
         let mut problems = self.snapshot.error.iter().chain(&self.snapshot.notice);
         problems.any(|problem| problem.to_lowercase().contains("permission denied"))
@@ -372,16 +387,6 @@ impl SessionHooks for KernelView {
         if is_affected {
             self.handle.restart();
         }
-        Ok(())
-    }
-
-    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
-        let reports = self.snapshot.reports.entries().iter();
-        let is_same =
-            |entry: &&Arc<Entry>| entry.message() == record.body() && entry.wall_time() <= Some(record.wall());
-        let id = reports.filter(is_same).map(|entry| entry.id).next_back();
-        self.show_entry(REPORTS, id.ok_or("the report is no longer in the log")?, cx);
-        cx.open_detail();
         Ok(())
     }
 }

@@ -16,7 +16,8 @@ use qd_kube_client::{Client, ClusterRef};
 use qd_map_view::{Direction, ServiceMap};
 use qd_os::text::escape_line;
 use qd_pane::{
-    Fronts, OpenContext, SessionHooks,
+    Fronts, MonitorHooks, OpenContext, SessionHooks, SessionLinks,
+    capability::Lifecycle,
     companions::{self, Companions},
     view::new_tab,
 };
@@ -424,6 +425,8 @@ impl View for MapView {
 }
 
 impl SessionHooks for MapView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.monitor().lifecycle();
+
     fn resize(&mut self, size: Size) {
         self.width = size.cols;
     }
@@ -436,11 +439,15 @@ impl SessionHooks for MapView {
             self.source.start_check();
         }
     }
+}
 
+impl MonitorHooks for MapView {
     fn companions(&self) -> Option<Arc<Companions>> {
         self.companions.clone()
     }
+}
 
+impl Lifecycle for MapView {
     /// Pins the workload and its cluster, so that a restored tab shows no other.
     fn changed_options(&self) -> Vec<(String, String)> {
         let reference = self

@@ -27,7 +27,9 @@ use qd_kube::{
 use qd_kube_client::{ClientConfig, ClusterRef, Error as ClientError};
 use qd_mux::PaneSpec;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, base_dir,
+    capability::Lifecycle,
+    option,
     view::{EngineGuard, no_match_text, refused},
 };
 use qd_tty::{Rect, Size};
@@ -645,6 +647,8 @@ impl View for KubeView {
 }
 
 impl SessionHooks for KubeView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.lifecycle();
+
     fn resize(&mut self, size: Size) {
         self.width = size.cols;
     }
@@ -662,7 +666,9 @@ impl SessionHooks for KubeView {
             .get()
             .then(|| sheet::SECRET_PLACEHOLDER.to_owned())
     }
+}
 
+impl Lifecycle for KubeView {
     fn upgrade_blocker(&self) -> Option<String> {
         let drain = self.drain.as_ref().filter(|drain| drain.is_evicting())?;
         Some(format!("the drain of {} would be cancelled", drain.node.label()))

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use qd_core::{Record, Value};
 use qd_kit::{Context, ResourcePane};
 use qd_kv_view::{Answer, Cluster, Command, Keyspace, List, Row, Verb};
-use qd_pane::{Refused, SessionHooks};
+use qd_pane::{RecordingHooks, Refused, RootViewHooks, SearchHooks, SessionHooks, SessionLinks, capability::Lifecycle};
 use qd_tty::Rect;
 use qd_ui::Role;
 
@@ -83,6 +83,19 @@ impl KvView {
 }
 
 impl SessionHooks for KvView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().root_view().lifecycle();
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        if let Some(Value::Str(key)) = record.get("key") {
+            let is_raw = record.get("raw") == Some(&Value::Bool(true));
+            let space = if is_raw { Keyspace::Raw } else { Keyspace::Versioned };
+            self.go_to_key(space, key.as_bytes().to_vec(), cx);
+        }
+        Ok(())
+    }
+}
+
+impl SearchHooks for KvView {
     fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
         use qd_search_source::{Kind, Text, Texts};
         self.searched = SearchedKeys::default();
@@ -105,16 +118,9 @@ impl SessionHooks for KvView {
         self.go_to_key(space, key, cx);
         Ok(())
     }
+}
 
-    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
-        if let Some(Value::Str(key)) = record.get("key") {
-            let is_raw = record.get("raw") == Some(&Value::Bool(true));
-            let space = if is_raw { Keyspace::Raw } else { Keyspace::Versioned };
-            self.go_to_key(space, key.as_bytes().to_vec(), cx);
-        }
-        Ok(())
-    }
-
+impl RecordingHooks for KvView {
     /// Returns the values of secret keys as they are drawn, since a value is not always next to its key.
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
         let changes = self.watch.iter().flat_map(|watch| &watch.changes);
@@ -138,7 +144,7 @@ impl SessionHooks for KvView {
         texts
     }
 
-    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
+    fn unrecorded_areas(&self, pane: &ResourcePane<Self>) -> Vec<Rect> {
         match pane.cx.tab() {
             _ if pane.view.records_values => Vec::new(),
             KEYS => {
@@ -152,7 +158,9 @@ impl SessionHooks for KvView {
             _ => Vec::new(),
         }
     }
+}
 
+impl RootViewHooks for KvView {
     fn is_restricted(&self) -> bool {
         self.etcd.as_ref().is_some_and(|etcd| etcd.tunnel.is_some())
     }
@@ -165,7 +173,9 @@ impl SessionHooks for KvView {
             Ok(())
         }
     }
+}
 
+impl Lifecycle for KvView {
     fn store_address(&self) -> Option<Result<String, String>> {
         let state = self.cluster.state();
         self.is_embedded

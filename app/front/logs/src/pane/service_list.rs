@@ -21,7 +21,7 @@ use qd_logs_view::plain;
 use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
 use qd_pane::{
-    Fronts, OpenContext, Pane, Refused, SessionHooks, option,
+    Fronts, OpenContext, Pane, RecordingHooks, Refused, RootViewHooks, SessionHooks, SessionLinks, option,
     view::{known_fields, new_tab, pane_spec},
 };
 use qd_service_logs::Rate;
@@ -452,6 +452,18 @@ impl View for ServiceList {
 }
 
 impl SessionHooks for ServiceList {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording().root_view();
+}
+
+impl RecordingHooks for ServiceList {
+    fn secret_texts(&self, cx: &Context) -> Vec<String> {
+        let errors = self.rows.iter().filter_map(|row| row.activity.last_error.as_ref());
+        let shown = errors.chain(cx.selected().into_iter().flat_map(|row| &row.activity.last_entries));
+        super::text::secrets_in(&Vec::from_iter(shown.map(|entry| entry.message.as_str())).join("\n"))
+    }
+}
+
+impl RootViewHooks for ServiceList {
     fn is_restricted(&self) -> bool {
         !self.gaps.is_empty() || self.unreadable() > 0
     }
@@ -462,11 +474,5 @@ impl SessionHooks for ServiceList {
         self.marks.clear();
         self.version += 1;
         self.restart(cx).map_err(Refused)
-    }
-
-    fn secret_texts(&self, cx: &Context) -> Vec<String> {
-        let errors = self.rows.iter().filter_map(|row| row.activity.last_error.as_ref());
-        let shown = errors.chain(cx.selected().into_iter().flat_map(|row| &row.activity.last_entries));
-        super::text::secrets_in(&Vec::from_iter(shown.map(|entry| entry.message.as_str())).join("\n"))
     }
 }

@@ -15,7 +15,7 @@ use qd_kit::{
     verbs::SelectedService,
 };
 use qd_logs_view::{Anchor, LineNumber, plain};
-use qd_pane::{LogExcerpts, SessionHooks, view::refused};
+use qd_pane::{LogExcerpts, RecordingHooks, RootViewHooks, SearchHooks, SessionHooks, SessionLinks, view::refused};
 use qd_tty::{InputEvent, KeyEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
 
@@ -469,6 +469,8 @@ impl LogView {
 }
 
 impl SessionHooks for LogView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().root_view();
+
     fn resize(&mut self, size: Size) {
         self.body_top = super::tab_bar_height(size, self.companion.is_some());
         (self.body_size, self.nav.height) = (size, size.rows.saturating_sub(2 * self.body_top));
@@ -501,22 +503,6 @@ impl SessionHooks for LogView {
         }
     }
 
-    fn is_restricted(&self) -> bool {
-        self.service
-            .as_ref()
-            .is_some_and(|service| !service.problems.is_empty())
-            || self.has_restricted_sources()
-            || self.follower.as_ref().is_some_and(Follower::is_restricted)
-    }
-
-    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
-        if let Some(follower) = &mut self.follower {
-            follower.reset(&self.wake).map_err(refused)?;
-        }
-        self.look_up_service().map_err(refused)?;
-        self.follow_root_view(cx).map_err(refused)
-    }
-
     fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
         Some(pane.view.filter_text())
     }
@@ -526,22 +512,6 @@ impl SessionHooks for LogView {
         pane.view.logs.index_all();
         pane.cx.warn_of_filter_order(text);
         Ok(())
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
-        if hides_lines(cx) {
-            cx.show_tab(LINES);
-        }
-        let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
-        match self.logs.at_line(source, line).map_err(refused)? {
-            Some(pos) => self.visit(pos),
-            None => self.go_to_line(source, line).map_err(refused)?,
-        }
-        Ok(())
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
-        Some(std::sync::Arc::new(OpenLogs::new(id, title, self.logs.clone())))
     }
 
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
@@ -566,19 +536,39 @@ impl SessionHooks for LogView {
         Err(refused("the line is no longer in its log, or a filter hides it"))
     }
 
+    fn copy_text(&self, cx: &Context) -> Option<String> {
+        let shows_lines = cx.tab() == LINES && !cx.is_detail_open() && !cx.has_dialog();
+        let (_, last) = self.drawn_rows.last().filter(|_| shows_lines)?;
+        let rows = self.rows_up_to(Anchor::At(*last));
+        Some(Vec::from_iter(rows.iter().map(|row| plain(&row.text()))).join("\n"))
+    }
+}
+
+impl SearchHooks for LogView {
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
+        if hides_lines(cx) {
+            cx.show_tab(LINES);
+        }
+        let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
+        match self.logs.at_line(source, line).map_err(refused)? {
+            Some(pos) => self.visit(pos),
+            None => self.go_to_line(source, line).map_err(refused)?,
+        }
+        Ok(())
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        Some(std::sync::Arc::new(OpenLogs::new(id, title, self.logs.clone())))
+    }
+}
+
+impl RecordingHooks for LogView {
     fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
         self.excerpts(from, to)
     }
 
     fn is_replayed(&self) -> bool {
         self.is_replayed
-    }
-
-    fn copy_text(&self, cx: &Context) -> Option<String> {
-        let shows_lines = cx.tab() == LINES && !cx.is_detail_open() && !cx.has_dialog();
-        let (_, last) = self.drawn_rows.last().filter(|_| shows_lines)?;
-        let rows = self.rows_up_to(Anchor::At(*last));
-        Some(Vec::from_iter(rows.iter().map(|row| plain(&row.text()))).join("\n"))
     }
 
     fn secret_texts(&self, cx: &Context) -> Vec<String> {
@@ -616,5 +606,23 @@ impl SessionHooks for LogView {
         secrets.extend(super::text::secrets_in(&text));
         secrets.extend(self.possible_secrets(&text));
         secrets
+    }
+}
+
+impl RootViewHooks for LogView {
+    fn is_restricted(&self) -> bool {
+        self.service
+            .as_ref()
+            .is_some_and(|service| !service.problems.is_empty())
+            || self.has_restricted_sources()
+            || self.follower.as_ref().is_some_and(Follower::is_restricted)
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        if let Some(follower) = &mut self.follower {
+            follower.reset(&self.wake).map_err(refused)?;
+        }
+        self.look_up_service().map_err(refused)?;
+        self.follow_root_view(cx).map_err(refused)
     }
 }

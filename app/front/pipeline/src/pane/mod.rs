@@ -21,7 +21,8 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
-    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode,
+    capability::Lifecycle,
     view::{EngineGuard, refused},
 };
 use qd_pipeline::{
@@ -382,12 +383,16 @@ impl View for PipelineView {
 }
 
 impl SessionHooks for PipelineView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.lifecycle();
+
     /// Scroll actions move the events, whichever part has the focus.
     fn act(&mut self, action: &qd_mux::Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
         cx.detail.scroll(Scroll::from_action(action)?);
         Some(Ok(()))
     }
+}
 
+impl Lifecycle for PipelineView {
     fn upgrade_blocker(&self) -> Option<String> {
         let blocker = self.handle.snapshot().upgrade_blocker(self.handover_scope.as_deref()?);
         blocker.filter(|_| self.handle.state().is_running())

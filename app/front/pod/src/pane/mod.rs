@@ -8,7 +8,9 @@ use qd_core::{Handle, Record, supervise::PendingReply};
 use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Marks, Row, Tab, View, format, line};
 use qd_mux::PaneSpec;
 use qd_pane::{
-    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir,
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode, base_dir,
+    capability::Lifecycle,
+    state_dir,
     view::{EngineGuard, new_tab, pane_spec, refused},
 };
 use qd_pod::PodSnapshot;
@@ -295,13 +297,17 @@ impl View for PodView {
 }
 
 impl SessionHooks for PodView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.lifecycle();
+
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         if let (Some(namespace), Some(pod)) = (record.get("namespace"), record.get("pod")) {
             cx.select(format!("{}/{}", namespace.as_ref().text(), pod.as_ref().text()));
         }
         Ok(())
     }
+}
 
+impl Lifecycle for PodView {
     fn upgrade_blocker(&self) -> Option<String> {
         let is_running = |pod: &Arc<PodSnapshot>| !pod.is_finished() && !pod.containers.is_empty();
         let has_running_pods = self.handle.snapshot().pods.iter().any(is_running);

@@ -2,7 +2,7 @@
 
 use qd_core::{Handle, Record, Timestamp, Value};
 use qd_kit::ResourcePane;
-use qd_pane::{Export, Refused, SessionHooks};
+use qd_pane::{Export, RecordingHooks, Refused, SearchHooks, SessionHooks, SessionLinks, capability::Lifecycle};
 
 use super::{
     Context, ProxyView,
@@ -10,6 +10,8 @@ use super::{
 };
 
 impl SessionHooks for ProxyView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().lifecycle();
+
     // The session's filter commands always mean the flow filter, even on a tab that has a filter of its own.
     fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
         Some(pane.view.flows.filter().to_owned())
@@ -21,14 +23,6 @@ impl SessionHooks for ProxyView {
         Ok(())
     }
 
-    fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
-        Some(self.flows.search_source(pane))
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
-        self.flows.go_to(part, line, cx)
-    }
-
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
         let Some(Value::Uint(id)) = record.get("flow") else {
             cx.show_tab(record.get("worker").map_or(ENDPOINTS, |_| WORKER_LOG));
@@ -36,11 +30,25 @@ impl SessionHooks for ProxyView {
         };
         self.flows.reveal(*id, record.wall(), cx)
     }
+}
 
+impl SearchHooks for ProxyView {
+    fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        Some(self.flows.search_source(pane))
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
+        self.flows.go_to(part, line, cx)
+    }
+}
+
+impl RecordingHooks for ProxyView {
     fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
         Some(self.flows.har(from, to))
     }
+}
 
+impl Lifecycle for ProxyView {
     fn upgrade_blocker(&self) -> Option<String> {
         if !self.handle.state().is_running() {
             return None;

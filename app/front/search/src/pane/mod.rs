@@ -31,7 +31,10 @@ use qd_kit::{
 };
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{
-    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, state_dir,
+    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks,
+    SessionLinks, base_dir,
+    capability::Lifecycle,
+    state_dir,
     view::{EngineGuard, refused},
 };
 use qd_search_live::{
@@ -480,11 +483,21 @@ impl View for SearchView {
 }
 
 impl SessionHooks for SearchView {
-    fn changed_options(&self) -> Vec<(String, String)> {
-        let path = self.root.to_str().filter(|_| self.changed_source.is_some());
-        Vec::from_iter(path.map(|path| ("path".to_owned(), path.to_owned())))
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view().lifecycle();
 
+    fn poll_events(&mut self, cx: &mut Context) {
+        // New results change the hints, which the session reads again after a title.
+        let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
+        let before = state(self);
+        self.update(cx);
+        self.open_awaited_match(cx);
+        if state(self) != before {
+            cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
+        }
+    }
+}
+
+impl RootViewHooks for SearchView {
     fn is_restricted(&self) -> bool {
         skipped::denied(&self.snapshot()).is_some()
     }
@@ -501,15 +514,11 @@ impl SessionHooks for SearchView {
         self.replacement.review = None;
         self.send(Command::Sources(sources))
     }
+}
 
-    fn poll_events(&mut self, cx: &mut Context) {
-        // New results change the hints, which the session reads again after a title.
-        let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
-        let before = state(self);
-        self.update(cx);
-        self.open_awaited_match(cx);
-        if state(self) != before {
-            cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
-        }
+impl Lifecycle for SearchView {
+    fn changed_options(&self) -> Vec<(String, String)> {
+        let path = self.root.to_str().filter(|_| self.changed_source.is_some());
+        Vec::from_iter(path.map(|path| ("path".to_owned(), path.to_owned())))
     }
 }

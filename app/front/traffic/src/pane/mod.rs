@@ -18,7 +18,8 @@ use qd_flows::{FlowBrowser, FlowItem, FlowStore, FlowView, LIVE, RowFormat};
 use qd_kit::{Field, FieldKind, Tab, View};
 use qd_mux::PaneSpec;
 use qd_pane::{
-    Export, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    Export, OpenContext, Pane, PaneKind, PaneTemplate, RecordingHooks, Refused, RootViewHooks, SearchHooks,
+    SessionHooks, SessionLinks, TimeMode,
     choice::{Chooser, Target},
     option,
 };
@@ -313,14 +314,10 @@ impl FlowView for TrafficView {
 }
 
 impl SessionHooks for TrafficView {
-    fn is_restricted(&self) -> bool {
-        self.status.probe == ProbeState::Denied
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().root_view();
+}
 
-    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
-        Ok(self.restart(cx)?)
-    }
-
+impl SearchHooks for TrafficView {
     fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<Arc<dyn qd_search_source::Source>> {
         Some(self.flows()?.search_source(pane))
     }
@@ -330,8 +327,20 @@ impl SessionHooks for TrafficView {
             .ok_or("the request is no longer stored")?
             .go_to(part, line, cx)
     }
+}
 
+impl RecordingHooks for TrafficView {
     fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
         Some(self.flows()?.har(from, to))
+    }
+}
+
+impl RootViewHooks for TrafficView {
+    fn is_restricted(&self) -> bool {
+        self.status.probe == ProbeState::Denied
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        Ok(self.restart(cx)?)
     }
 }

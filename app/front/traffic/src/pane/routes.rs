@@ -20,7 +20,7 @@ use qd_kit::{
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
 use qd_pane::{
-    OpenContext, Pane, Refused, SessionHooks,
+    OpenContext, Pane, Refused, RootViewHooks, SessionHooks, SessionLinks,
     companions::Role as CompanionRole,
     option,
     view::{new_tab, pane_spec},
@@ -376,6 +376,8 @@ impl View for RoutesView {
 }
 
 impl SessionHooks for RoutesView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
+
     fn focus_changed(&mut self, focus: Focus) {
         self.is_focused = focus == Focus::Focused;
     }
@@ -385,7 +387,9 @@ impl SessionHooks for RoutesView {
         let update = self.feed.take();
         self.handle(update);
     }
+}
 
+impl RootViewHooks for RoutesView {
     fn is_restricted(&self) -> bool {
         self.probe == ProbeState::Denied
     }

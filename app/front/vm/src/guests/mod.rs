@@ -18,7 +18,7 @@ use qd_core::Wake;
 use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode,
     change::ChangeLog,
     choice::{Chooser, Target, TargetFinder, test_root},
     view::refused,
@@ -189,13 +189,17 @@ impl GuestsView {
 }
 
 impl SessionHooks for GuestsView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
+
     /// Keeps the summary of a folded pane current.
     fn poll_events(&mut self, cx: &mut Context) {
         if self.tail.is_some() {
             self.collect_results(cx);
         }
     }
+}
 
+impl RootViewHooks for GuestsView {
     fn is_restricted(&self) -> bool {
         self.is_restricted
     }

@@ -2,7 +2,10 @@
 
 use qd_kit::{ResourcePane, Scroll};
 use qd_mux::Action;
-use qd_pane::{Refused, Screen, SearchDirection, SessionHooks, TerminalOptions, screen};
+use qd_pane::{
+    RecordingHooks, Refused, Screen, ScreenHooks, SearchDirection, SearchHooks, SessionHooks, SessionLinks,
+    TerminalOptions, capability::Lifecycle, screen,
+};
 use qd_terminal::Scheme;
 use qd_tty::{KeyEvent, Size};
 
@@ -13,6 +16,8 @@ fn no_console() -> Refused {
 }
 
 impl SessionHooks for VmView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().screen().lifecycle();
+
     fn resize(&mut self, size: Size) {
         self.size = size;
     }
@@ -42,6 +47,13 @@ impl SessionHooks for VmView {
         None
     }
 
+    fn text(&self, with_scrollback: bool, cx: &Context) -> Option<String> {
+        let console = self.console().filter(|_| with_scrollback && is_console_focused(cx))?;
+        Some(screen::full_text(&console.vt))
+    }
+}
+
+impl SearchHooks for VmView {
     fn go_to(&mut self, _: Option<u32>, line: u64, _: &mut Context) -> Result<(), Refused> {
         self.returns_to_console = true;
         if let Some(console) = self.console_mut() {
@@ -53,7 +65,9 @@ impl SessionHooks for VmView {
     fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
         Some(screen::search_source(&mut self.console_mut()?.vt, id, title))
     }
+}
 
+impl RecordingHooks for VmView {
     fn secret_texts(&self, _: &Context) -> Vec<String> {
         let parts = self
             .consoles
@@ -61,7 +75,29 @@ impl SessionHooks for VmView {
             .flat_map(|console| console.wrapped_secrets.parts());
         parts.cloned().collect()
     }
+}
 
+impl ScreenHooks for VmView {
+    fn screen(&mut self, cx: &mut Context) -> Option<&mut dyn Screen> {
+        self.is_console_focused = is_console_focused(cx);
+        Some(self)
+    }
+
+    fn has_selection(&self) -> bool {
+        self.console()
+            .is_some_and(|console| console.view.selection_range(&console.vt).is_some())
+    }
+
+    fn scroll(&self, cx: &Context) -> Option<qd_ui::pane_frame::Scroll> {
+        screen::scroll(&self.console().filter(|_| is_console_focused(cx))?.vt)
+    }
+
+    fn is_scrolled(&self) -> bool {
+        self.console().is_some_and(|console| console.vt.scroll_offset() > 0)
+    }
+}
+
+impl Lifecycle for VmView {
     fn running_work(&self) -> Option<String> {
         let alive = self.consoles.keys().filter(|id| self.state(id).is_alive());
         let names = Vec::from_iter(alive.map(|id| format!("VM {id}")));
@@ -83,29 +119,6 @@ impl SessionHooks for VmView {
 
     fn upgrade_losses(&self) -> &[String] {
         &self.upgrade_losses
-    }
-
-    fn text(&self, with_scrollback: bool, cx: &Context) -> Option<String> {
-        let console = self.console().filter(|_| with_scrollback && is_console_focused(cx))?;
-        Some(screen::full_text(&console.vt))
-    }
-
-    fn screen(&mut self, cx: &mut Context) -> Option<&mut dyn Screen> {
-        self.is_console_focused = is_console_focused(cx);
-        Some(self)
-    }
-
-    fn has_selection(&self) -> bool {
-        self.console()
-            .is_some_and(|console| console.view.selection_range(&console.vt).is_some())
-    }
-
-    fn scroll(&self, cx: &Context) -> Option<qd_ui::pane_frame::Scroll> {
-        screen::scroll(&self.console().filter(|_| is_console_focused(cx))?.vt)
-    }
-
-    fn is_scrolled(&self) -> bool {
-        self.console().is_some_and(|console| console.vt.scroll_offset() > 0)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use qd_kit::{Context, ResourcePane, indent};
 use qd_kv_redis::{Content, Error, Report};
-use qd_pane::{Refused, SessionHooks, view::refused};
+use qd_pane::{RecordingHooks, Refused, RootViewHooks, SessionHooks, SessionLinks, view::refused};
 use qd_tty::Rect;
 use qd_ui::Role;
 
@@ -46,13 +46,17 @@ fn argument_areas(pane: &ResourcePane<RedisView>) -> Vec<Rect> {
 }
 
 impl SessionHooks for RedisView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording().root_view();
+
     /// Keeps the summary of a folded pane current.
     fn poll_events(&mut self, cx: &mut Context<Self>) {
         if cx.is_compact() {
             self.receive_status();
         }
     }
+}
 
+impl RecordingHooks for RedisView {
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
         let rows = near_selection(cx.rows(), cx.selected_index()).iter();
         let keys = rows.flat_map(|row| ["key", "prefix", "object"].map(|field| tables::get_bytes(&row.item, field)));
@@ -62,7 +66,7 @@ impl SessionHooks for RedisView {
         ids.chain(self.secret_value_parts(cx)).collect()
     }
 
-    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
+    fn unrecorded_areas(&self, pane: &ResourcePane<Self>) -> Vec<Rect> {
         if pane.view.records_values {
             return Vec::new();
         }
@@ -78,7 +82,9 @@ impl SessionHooks for RedisView {
         }
         areas
     }
+}
 
+impl RootViewHooks for RedisView {
     fn is_restricted(&self) -> bool {
         self.status.seed_error() == Some(&Error::SocketDenied)
     }

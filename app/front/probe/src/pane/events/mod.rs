@@ -12,7 +12,10 @@ use qd_kit::{
     guard::Access, line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option, view::no_match_text};
+use qd_pane::{
+    OpenContext, Pane, RecordingHooks, Refused, RootViewHooks, SessionHooks, SessionLinks, base_dir, option,
+    view::no_match_text,
+};
 use qd_probe::{EventKind, block, object, xdp};
 use qd_redact::Redactor;
 use qd_tty::Size;
@@ -263,9 +266,7 @@ impl View for EventView {
 }
 
 impl SessionHooks for EventView {
-    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
-        self.child.root_view_changed()
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording().root_view();
 
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         let at = record.wall();
@@ -274,7 +275,9 @@ impl SessionHooks for EventView {
         cx.select(event.sequence.to_string());
         Ok(())
     }
+}
 
+impl RecordingHooks for EventView {
     /// Searches whole events, since cutting or wrapping a command can make its secrets unrecognisable.
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
         let redactor = Redactor::configured();
@@ -288,5 +291,11 @@ impl SessionHooks for EventView {
         }
         secrets.dedup();
         secrets
+    }
+}
+
+impl RootViewHooks for EventView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
     }
 }

@@ -14,7 +14,9 @@ use qd_kit::{
     line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{Export, OpenContext, Pane, Refused, SessionHooks, option};
+use qd_pane::{
+    Export, OpenContext, Pane, RecordingHooks, Refused, RootViewHooks, SearchHooks, SessionHooks, SessionLinks, option,
+};
 use qd_probe::Phase;
 use qd_probe_http::Stats;
 use qd_tty::Size;
@@ -366,17 +368,7 @@ impl View for HttpView {
 }
 
 impl SessionHooks for HttpView {
-    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
-        self.child.root_view_changed()
-    }
-
-    fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        Some(self.flows.search_source(pane))
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
-        self.flows.go_to(part, line, cx)
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().root_view();
 
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         match record.get("flow") {
@@ -384,8 +376,26 @@ impl SessionHooks for HttpView {
             _ => Ok(()),
         }
     }
+}
 
+impl SearchHooks for HttpView {
+    fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<Arc<dyn qd_search_source::Source>> {
+        Some(self.flows.search_source(pane))
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
+        self.flows.go_to(part, line, cx)
+    }
+}
+
+impl RecordingHooks for HttpView {
     fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
         Some(self.flows.har(from, to))
+    }
+}
+
+impl RootViewHooks for HttpView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
     }
 }

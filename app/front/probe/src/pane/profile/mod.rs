@@ -14,7 +14,7 @@ use qd_kit::{
     Tab, View, format, guard::Access, indent, line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option};
+use qd_pane::{OpenContext, Pane, Refused, RootViewHooks, SessionHooks, SessionLinks, base_dir, option};
 use qd_probe_profile::{CallTree, FrameKind, MAX_FREQUENCY, NodeId, Profile};
 use qd_tty::{InputEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
@@ -495,11 +495,15 @@ impl View for ProfileView {
 }
 
 impl SessionHooks for ProfileView {
-    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
-        self.child().map_or(Ok(()), ProbeChild::root_view_changed)
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
 
     fn resize(&mut self, size: Size) {
         self.tab_bar_rows = u16::from(size.rows >= MIN_TAB_BAR_HEIGHT);
+    }
+}
+
+impl RootViewHooks for ProfileView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child().map_or(Ok(()), ProbeChild::root_view_changed)
     }
 }
