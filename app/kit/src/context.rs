@@ -161,7 +161,7 @@ impl<V: View> Context<V> {
         self.panel = None;
     }
 
-    /// Returns the listed rows of the current table. It is empty for a [`View::row_source`].
+    /// Returns the listed rows of the current table. It is empty for a [`crate::RowHooks::row_source`].
     #[must_use]
     pub fn rows(&self) -> &[Row<V::Item>] {
         &self.state().rows
@@ -198,7 +198,7 @@ impl<V: View> Context<V> {
         }
     }
 
-    /// Sets the order of a tab. For a [`View::row_source`], which the view sorts, it only marks the heading.
+    /// Sets the order of a tab. For a [`crate::RowHooks::row_source`], which the view sorts, it only marks the heading.
     pub fn mark_sort(&mut self, tab: usize, sort: Option<Sort>) {
         self.mark_sort_column(tab, sort.map(|sort| sort.column));
         if let Some(state) = self.tabs.get_mut(tab) {
@@ -316,7 +316,7 @@ impl<V: View> Context<V> {
         self.base_dir = dir;
     }
 
-    /// Opens a prompt. Its text goes to [`View::submit`].
+    /// Opens a prompt. Its text goes to [`crate::DialogHooks::submit`].
     pub fn prompt(&mut self, mut prompt: Prompt, action: V::Action) {
         prompt.history = self.history.get(&prompt.label).cloned().unwrap_or_default();
         self.modal = Some(Modal::Prompt(prompt, action));
@@ -327,7 +327,7 @@ impl<V: View> Context<V> {
         self.modal = Some(Modal::Confirm(confirm, action));
     }
 
-    /// Opens a form. Its values go to [`View::submit_form`].
+    /// Opens a form. Its values go to [`crate::DialogHooks::submit_form`].
     pub fn form(&mut self, form: Form, action: V::Action) {
         self.modal = Some(Modal::Form(form, action));
     }
@@ -338,8 +338,8 @@ impl<V: View> Context<V> {
         self.modal.is_some()
     }
 
-    /// Opens text in the user's editor, in a file with this name. The result goes to [`View::edited`]. Fails when the
-    /// file cannot be written.
+    /// Opens text in the user's editor, in a file with this name. The result goes to
+    /// [`crate::DialogHooks::edited`]. Fails when the file cannot be written.
     pub fn edit(&mut self, name: &'static str, text: Vec<u8>, action: V::Action) -> Result<(), String> {
         let (editor, event) = ExternalEditor::open(name, text)?;
         self.editor = Some((editor, action));

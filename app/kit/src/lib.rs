@@ -18,6 +18,7 @@ mod filter;
 mod form;
 pub mod format;
 pub mod guard;
+mod hooks;
 mod marks;
 mod mention;
 mod pane;
@@ -43,6 +44,7 @@ pub use editor::{Edited, ExternalEditor, editor_at, editor_command, file_argumen
 pub use event::{Cursor, Focus, Outcome, PaneEvent, Refused, Scroll};
 pub use filter::FilterPrompt;
 pub use form::{Field, FieldKind, Form};
+pub use hooks::{BodyHooks, DialogHooks, FilterHooks, OverviewHooks, RowHooks, TimeHooks, ViewHooks};
 pub use marks::Marks;
 pub use mention::mentioned_files;
 pub use pane::ResourcePane;

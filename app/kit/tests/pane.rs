@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{TimeContext, Timestamp, filter::FieldType};
 use qd_frame::{ColorDepth, Frame};
 use qd_kit::{
-    ActionSpec, Column, Confirm, Context, Field, FieldKind, Focus, Form, InputError, PaneEvent, Prompt, ResourcePane,
-    Row, Tab, TimeCursor, View,
+    ActionSpec, Column, Confirm, Context, DialogHooks, Field, FieldKind, Focus, Form, InputError, OverviewHooks,
+    PaneEvent, Prompt, ResourcePane, Row, Tab, TimeCursor, TimeHooks, View, ViewHooks,
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb, VerbSupport},
 };
@@ -49,6 +49,7 @@ impl View for Files {
     type Item = File;
     type Action = Action;
     const KIND: &'static str = "files";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.time().overview().dialog();
 
     fn title(&self, _: &Context<Self>) -> String {
         "files".to_owned()
@@ -85,6 +86,28 @@ impl View for Files {
         Ok(())
     }
 
+    fn selected_service(&self, _: &Context<Self>) -> Option<SelectedService> {
+        self.service.clone()
+    }
+}
+
+impl TimeHooks for Files {
+    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context<Self>) {
+        self.followed.push(at);
+    }
+
+    fn present(&self) -> TimeContext {
+        TimeContext::utc(Timestamp(0).after(Duration::from_secs(3600)))
+    }
+}
+
+impl OverviewHooks for Files {
+    fn notices(&self) -> Vec<String> {
+        self.notices.clone()
+    }
+}
+
+impl DialogHooks for Files {
     fn submit(&mut self, action: &Action, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         let file = self
             .files
@@ -97,22 +120,6 @@ impl View for Files {
     fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
         self.files.push((form.value("name").unwrap().to_owned(), "alice", 0));
         Ok(())
-    }
-
-    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context<Self>) {
-        self.followed.push(at);
-    }
-
-    fn selected_service(&self, _: &Context<Self>) -> Option<SelectedService> {
-        self.service.clone()
-    }
-
-    fn notices(&self) -> Vec<String> {
-        self.notices.clone()
-    }
-
-    fn present(&self) -> TimeContext {
-        TimeContext::utc(Timestamp(0).after(Duration::from_secs(3600)))
     }
 }
 

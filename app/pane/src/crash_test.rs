@@ -6,7 +6,7 @@ use qd_core::{
     Handle, Schema, SourceId, WakeGuard,
     supervise::{Context, Engine, EngineHandle, Policy, Restart},
 };
-use qd_kit::{ActionSpec, Canvas, Tab, View};
+use qd_kit::{ActionSpec, BodyHooks, Canvas, Tab, View, ViewHooks};
 use qd_mux::PaneSpec;
 use qd_tty::Rect;
 use qd_ui::Role;
@@ -100,6 +100,7 @@ impl View for TestView {
     type Item = ();
     type Action = Crash;
     const KIND: &'static str = "test";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.body();
 
     fn title(&self, _: &qd_kit::Context<Self>) -> String {
         "test".to_owned()
@@ -128,7 +129,9 @@ impl View for TestView {
         }
         Ok(())
     }
+}
 
+impl BodyHooks for TestView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, _: Focus, _: &mut qd_kit::Context<Self>) -> Cursor {
         if std::mem::take(&mut self.panics_in_draw) {
             deliberate("requested panic while drawing the test pane");

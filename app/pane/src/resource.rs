@@ -183,7 +183,7 @@ impl<V: SessionHooks> RowList for ResourcePane<V> {
     }
 
     fn selected_time(&self) -> Option<Timestamp> {
-        self.view.selected_time(&self.cx)
+        ResourcePane::selected_time(self)
     }
 
     fn selected_pid(&self) -> Option<u32> {

@@ -132,7 +132,7 @@ pub(crate) fn page(program: &str, verdict: &Verdict) -> Vec<Line> {
 }
 
 /// Draws the verdict, then leaves room for a table with `row_count` rows, and draws the overview and the charts below
-/// that. It serves `View::draw_around_table` while no details are open.
+/// that. It serves `OverviewHooks::draw_around_table` while no details are open.
 pub(crate) fn draw_dashboard(
     canvas: &mut Canvas<'_>,
     area: Rect,
@@ -184,7 +184,8 @@ pub(crate) fn draw_dashboard(
     TableAreas::new(table, Rect::default())
 }
 
-/// Draws the verdict and then the overview, without a table. It serves `View::draw_around_table` in a compact pane.
+/// Draws the verdict and then the overview, without a table. It serves `OverviewHooks::draw_around_table` in a compact
+/// pane.
 pub(crate) fn draw_compact(
     canvas: &mut Canvas<'_>,
     area: Rect,

@@ -7,7 +7,7 @@ use crate::{Row, View};
 
 impl<V: View> ResourcePane<V> {
     /// Returns each visible row of the current tab with the area of its cell in a column. It is empty for a
-    /// [`View::row_source`], and for a table without headings.
+    /// [`crate::RowHooks::row_source`], and for a table without headings.
     pub fn cell_areas(&self, column: usize) -> Vec<(&Row<V::Item>, Rect)> {
         let tab = &self.cx.tabs[self.cx.main_tab];
         let cells = tab.table.cell_areas(column);

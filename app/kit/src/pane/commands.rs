@@ -9,6 +9,7 @@ use crate::{
     ActionSpec, FilterPrompt, Form, InputError, Line, Prompt, Scroll, View,
     context::{DetailState, Modal},
     guard::{self, Access},
+    hooks::HookAccess,
     verbs::ServiceVerb,
 };
 
@@ -150,7 +151,7 @@ impl<V: View> ResourcePane<V> {
         }
         if tab.is_table() {
             let sort = spec("S", "sort by the next column", Command::Sort);
-            all.push(sort.require(self.view.is_sortable(cx.tab()), FIXED_ORDER));
+            all.push(sort.require(self.view.row_hooks().is_sortable(cx.tab()), FIXED_ORDER));
             let reverse = |sort: crate::Sort| spec("~", "reverse the sort order", Command::SortBy(sort.column));
             all.extend(self.current_sort().map(reverse));
         }
@@ -329,8 +330,8 @@ impl<V: View> ResourcePane<V> {
             Command::Open | Command::SwitchFocus => self.cx.focus_detail(),
             Command::Wrap => self.cx.detail.is_wrapped ^= true,
             Command::Filter => {
-                let mut filter =
-                    FilterPrompt::new(self.filter().unwrap_or_default(), self.view.filter_help(self.cx.tab()));
+                let help = self.view.filter_hooks().filter_help(self.cx.tab());
+                let mut filter = FilterPrompt::new(self.filter().unwrap_or_default(), help);
                 filter.prompt.history = self.cx.history.get(&filter.prompt.label).cloned().unwrap_or_default();
                 self.cx.modal = Some(Modal::Filter(filter));
             }
@@ -349,10 +350,7 @@ impl<V: View> ResourcePane<V> {
             Command::Notices => self.cx.show_page("notices", self.notice_lines()),
             Command::Follow => self.cx.state_mut().table.is_following ^= true,
             Command::TimeHere => {
-                let at = self
-                    .view
-                    .selected_time(&self.cx)
-                    .ok_or("the selection has no timestamp")?;
+                let at = self.selected_time().ok_or("the selection has no timestamp")?;
                 self.cx.state_mut().table.is_following = false;
                 self.cx.time_version = self.set_time(Some(at));
             }
@@ -390,7 +388,7 @@ impl<V: View> ResourcePane<V> {
                 state.table.is_following = follows && scroll == Scroll::Bottom
                     || was_following && scroll.rows(2) > 0 && state.table.index() == before;
             }
-            _ => self.view.scroll_body(scroll, &mut self.cx),
+            _ => self.view.body_hooks_mut().scroll_body(scroll, &mut self.cx),
         }
     }
 
@@ -398,10 +396,11 @@ impl<V: View> ResourcePane<V> {
     fn notice_lines(&self) -> Vec<Line> {
         let notices = self
             .view
+            .overview_hooks()
             .notices()
             .into_iter()
             .map(|text| crate::line(text, Role::Text));
-        let all = self.view.banners().into_iter().chain(notices);
+        let all = self.view.overview_hooks().banners().into_iter().chain(notices);
         all.flat_map(|line| [line, Line::new()]).collect()
     }
 
@@ -418,7 +417,7 @@ impl<V: View> ResourcePane<V> {
     }
 
     pub(super) fn set_time_from(&mut self, text: &str) -> Result<(), InputError> {
-        let now = self.view.present();
+        let now = self.view.time_hooks().present();
         let when = TimeSpec::parse(text.trim(), &now).map_err(|error| error.to_string())?;
         self.set_time(Some(when.start(now.at)));
         Ok(())
@@ -446,6 +445,7 @@ impl<V: View> ResourcePane<V> {
         let fixed: &[(&str, &str)] = match &self.cx.modal {
             None => match self
                 .view
+                .body_hooks()
                 .body_hints()
                 .filter(|_| self.is_body_focused() && self.prefix.is_none())
             {

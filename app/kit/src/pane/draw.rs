@@ -17,6 +17,7 @@ use crate::{
     canvas::{indent, row_at, split, to_u16},
     context::Modal,
     format,
+    hooks::HookAccess,
     row::section_headings,
 };
 
@@ -69,9 +70,9 @@ impl<V: View> ResourcePane<V> {
         let has_tabs = self.view.tabs().iter().filter(|tab| !tab.is_panel).count() > 1;
         let is_bare = self.cx.is_compact() && self.cx.main_tab == 0;
         let has_tab_bar = has_tabs && area.h > 5 && !is_bare;
-        let (banners, summary) = (self.view.banners(), self.view.summary(&self.cx));
+        let (banners, summary) = (self.view.overview_hooks().banners(), self.view.summary(&self.cx));
         if let Some(Modal::Prompt(prompt, action)) = &mut self.cx.modal
-            && let Some(help) = self.view.prompt_help(action)
+            && let Some(help) = self.view.dialog_hooks().prompt_help(action)
         {
             prompt.help = help;
         }
@@ -122,7 +123,7 @@ impl<V: View> ResourcePane<V> {
                 cursor
             }
         };
-        let mut metrics = self.view.metrics(&self.cx);
+        let mut metrics = self.view.overview_hooks().metrics(&self.cx);
         while !metrics.is_empty() && !canvas.text_right(spare, &metrics.join("  "), Role::TextDim) {
             metrics.pop();
         }
@@ -149,7 +150,7 @@ impl<V: View> ResourcePane<V> {
         // Views rely on this call for every draw, even if the details then cover the result.
         let areas = panel
             .is_none()
-            .then(|| self.view.draw_around_table(canvas, area, &self.cx));
+            .then(|| self.view.overview_hooks().draw_around_table(canvas, area, &self.cx));
         if self.zoom.is_some() {
             canvas.clear(area);
             self.draw_detail(canvas, area);
@@ -179,7 +180,8 @@ impl<V: View> ResourcePane<V> {
             [first, second]
         } else {
             let height = if is_fixed {
-                let has_charts = area.h >= ALWAYS_CHART_HEIGHT && !self.view.charts(&self.cx).is_empty();
+                let has_charts =
+                    area.h >= ALWAYS_CHART_HEIGHT && !self.view.overview_hooks().charts(&self.cx).is_empty();
                 let charts = if has_charts {
                     (area.h / 4).max(MIN_CHART_HEIGHT)
                 } else {
@@ -197,7 +199,7 @@ impl<V: View> ResourcePane<V> {
         };
         let mut cursor = None;
         if !is_table && !first.is_empty() {
-            cursor = self.view.draw_body(
+            cursor = self.view.body_hooks_mut().draw_body(
                 canvas,
                 first,
                 if is_second_focused { Focus::Unfocused } else { focus },
@@ -237,7 +239,10 @@ impl<V: View> ResourcePane<V> {
 
     /// Draws the current tab's table, and the overview and charts in the space below it.
     fn draw_dashboard(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) {
-        let (wanted, charts) = (self.table_height(self.cx.main_tab), self.view.charts(&self.cx));
+        let (wanted, charts) = (
+            self.table_height(self.cx.main_tab),
+            self.view.overview_hooks().charts(&self.cx),
+        );
         let is_table_first = self.view.tabs()[self.cx.main_tab].is_table_first;
         let chart_height = match area.h {
             height if is_table_first && height.saturating_sub(wanted) < MIN_OVERVIEW_HEIGHT + MIN_CHART_HEIGHT => 0,
@@ -251,7 +256,7 @@ impl<V: View> ResourcePane<V> {
         let rest = area.h - chart_height;
         let table_share = if is_table_first { rest } else { rest.div_ceil(2).max(3) };
         let size = Size::new(area.w.saturating_sub(2), rest - wanted.min(table_share).min(rest));
-        let mut overview = self.view.overview(size, &self.cx);
+        let mut overview = self.view.overview_hooks().overview(size, &self.cx);
         overview.truncate(size.rows.into());
         let overview_height = to_u16(overview.len());
         let table_height = wanted.min(rest - overview_height);

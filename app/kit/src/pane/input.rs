@@ -10,6 +10,7 @@ use super::{
 use crate::{
     ActionSpec, Choice, Column, FilterPrompt, InputError, Outcome, Prompt, Scroll, View,
     context::{DetailState, Modal},
+    hooks::HookAccess,
     table::HeaderTarget,
 };
 
@@ -40,7 +41,7 @@ impl<V: View> ResourcePane<V> {
             self.take_palette_row();
         }
         let is_for_body = self.is_body_focused() && self.prefix.is_none() && !self.is_engine_down();
-        let is_used = is_for_body && self.view.body_input(event, &mut self.cx)
+        let is_used = is_for_body && self.view.body_hooks_mut().body_input(event, &mut self.cx)
             || match event {
                 InputEvent::Key(key) if key.kind != KeyKind::Release => {
                     self.dialog_input(Typed::Key(key)) || self.key(key)
@@ -133,6 +134,7 @@ impl<V: View> ResourcePane<V> {
                 let tab = self.cx.tab();
                 let own_row = self
                     .view
+                    .overview_hooks()
                     .row_at_position(x, y, &self.cx)
                     .filter(|_| self.zoom.is_none() && self.cx.panel.is_none());
                 let state = &mut self.cx.tabs[tab];
@@ -169,7 +171,7 @@ impl<V: View> ResourcePane<V> {
         match self.cx.modal.take() {
             Some(Modal::Filter(filter)) => self.cx.set_filter(filter.previous),
             Some(Modal::Prompt(_, action) | Modal::Form(_, action) | Modal::Confirm(_, action)) => {
-                self.view.cancel(&action, &mut self.cx);
+                self.view.dialog_hooks_mut().cancel(&action, &mut self.cx);
             }
             _ => {}
         }
@@ -205,12 +207,14 @@ impl<V: View> ResourcePane<V> {
             }
             (Modal::Prompt(prompt, action), _) => {
                 let outcome = match typed {
-                    Typed::Key(key) if self.view.prompt_key(key, action, prompt) => Outcome::Changed,
+                    Typed::Key(key) if self.view.dialog_hooks_mut().prompt_key(key, action, prompt) => Outcome::Changed,
                     _ if prompt.is_path => edit(prompt, typed, |text| Choice::paths(text, &self.cx.base_dir)),
-                    _ => edit(prompt, typed, |text| self.view.complete(action, text)),
+                    _ => edit(prompt, typed, |text| self.view.dialog_hooks().complete(action, text)),
                 };
                 if outcome == Outcome::Changed {
-                    self.view.prompt_changed(action, prompt, &mut self.cx);
+                    self.view
+                        .dialog_hooks_mut()
+                        .prompt_changed(action, prompt, &mut self.cx);
                 }
                 return outcome;
             }
@@ -229,7 +233,7 @@ impl<V: View> ResourcePane<V> {
         if let Modal::Prompt(_, action) | Modal::Form(_, action) = &*modal
             && let Err(error) = self.check_access(action)
         {
-            self.view.cancel(action, &mut self.cx);
+            self.view.dialog_hooks_mut().cancel(action, &mut self.cx);
             self.cx.error(error);
             return true;
         }
@@ -238,11 +242,19 @@ impl<V: View> ResourcePane<V> {
             Modal::TimePrompt(prompt) => (self.set_time_from(prompt.text()), prompt),
             Modal::Prompt(prompt, action) if prompt.is_path && !prompt.text().trim().is_empty() => {
                 let path = self.cx.base_dir.join(qd_os::path::expand(prompt.text().trim()));
-                (self.view.submit(action, &path.to_string_lossy(), &mut self.cx), prompt)
+                let hooks = self.view.dialog_hooks_mut();
+                (hooks.submit(action, &path.to_string_lossy(), &mut self.cx), prompt)
             }
-            Modal::Prompt(prompt, action) => (self.view.submit(action, prompt.text(), &mut self.cx), prompt),
+            Modal::Prompt(prompt, action) => {
+                let hooks = self.view.dialog_hooks_mut();
+                (hooks.submit(action, prompt.text(), &mut self.cx), prompt)
+            }
             Modal::Form(form, action) => {
-                form.error = self.view.submit_form(action, form, &mut self.cx).err();
+                form.error = self
+                    .view
+                    .dialog_hooks_mut()
+                    .submit_form(action, form, &mut self.cx)
+                    .err();
                 return form.error.is_none();
             }
             Modal::Confirm(_, action) => return self.run(ActionSpec::new("", "", Command::View(action.clone()))),
@@ -259,8 +271,8 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn complete_filter(&self, text: &str) -> Vec<Choice> {
-        if self.view.filter(self.cx.tab()).is_some() {
-            return self.view.complete_filter(text, &self.cx);
+        if self.view.filter_hooks().filter(self.cx.tab()).is_some() {
+            return self.view.filter_hooks().complete_filter(text, &self.cx);
         }
         // The listed rows are already narrowed by the unfinished term.
         let (columns, rows) = (&self.tab().columns, self.view.rows(self.cx.tab()));

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_core::{EngineState, Filter, Wake, filter::SortOrder};
+use qd_core::{EngineState, Filter, Timestamp, Wake, filter::SortOrder};
 use qd_frame::Frame;
 use qd_mux::Mode;
 use qd_tty::{Rect, Size};
@@ -22,6 +22,7 @@ use crate::{
     Column, Context, Focus, InputError, PaneEvent, RowSource, Sort, Tab, TimeCursor, View,
     context::{DetailState, Modal, TabState},
     format,
+    hooks::HookAccess,
     row::sort,
 };
 
@@ -62,7 +63,7 @@ pub struct ResourcePane<V: View> {
 }
 
 fn rows_of<'a, V: View>(view: &'a V, tab: usize, stored: &'a dyn RowSource<V::Item>) -> &'a dyn RowSource<V::Item> {
-    view.row_source(tab).unwrap_or(stored)
+    view.row_hooks().row_source(tab).unwrap_or(stored)
 }
 
 /// Returns the order of a filter's first `sort:` term. A field without a column gets an index that marks no heading.
@@ -122,7 +123,7 @@ impl<V: View> ResourcePane<V> {
         self.view.update(&mut self.cx);
         let (version, at) = self.cx.time.versioned();
         if std::mem::replace(&mut self.cx.time_version, version) != version {
-            self.view.time_changed(at, &mut self.cx);
+            self.view.time_hooks_mut().time_changed(at, &mut self.cx);
         }
         self.poll_editor();
         self.refresh_with_focus(focus);
@@ -135,7 +136,8 @@ impl<V: View> ResourcePane<V> {
             return self.cx.redraw_in(EDITOR_POLL);
         };
         if let Some((_, action)) = self.cx.editor.take()
-            && let Err(error) = result.and_then(|edited| self.view.edited(action, edited, &mut self.cx))
+            && let Err(error) =
+                result.and_then(|edited| self.view.dialog_hooks_mut().edited(action, edited, &mut self.cx))
         {
             self.cx.error(error);
         }
@@ -203,7 +205,10 @@ impl<V: View> ResourcePane<V> {
             ..
         } = &mut self.cx.tabs[tab];
         let current = view.rows_version(tab);
-        if !columns.is_empty() && view.row_source(tab).is_none() && (current.is_none() || current != *version) {
+        if !columns.is_empty()
+            && view.row_hooks().row_source(tab).is_none()
+            && (current.is_none() || current != *version)
+        {
             (*rows, *version) = (view.rows(tab), current);
             *total = rows.len();
             if let Some((_, filter)) = filter {
@@ -216,7 +221,7 @@ impl<V: View> ResourcePane<V> {
                         .unwrap_or(usize::MAX),
                 );
             }
-            table.sort_column = table.sort_column.filter(|_| view.is_sortable(tab));
+            table.sort_column = table.sort_column.filter(|_| view.row_hooks().is_sortable(tab));
             if let Some(order) = table.sort_column.and(table.sort(columns))
                 && let Some(column) = columns.get(order.column)
             {
@@ -243,6 +248,7 @@ impl<V: View> ResourcePane<V> {
                 .unwrap_or_default()
         };
         self.view
+            .filter_hooks()
             .filter(self.cx.tab())
             .or_else(|| self.tab().is_table().then(own))
     }
@@ -250,21 +256,26 @@ impl<V: View> ResourcePane<V> {
     /// Replaces the current tab's filter. An empty text removes it. Fails when the text is invalid. The previous filter
     /// then stays active.
     pub fn set_filter(&mut self, text: &str) -> Result<(), InputError> {
-        if self.view.filter(self.cx.tab()).is_some() || !self.tab().is_table() {
-            self.view.set_filter(text, &mut self.cx)?;
+        if self.view.filter_hooks().filter(self.cx.tab()).is_some() || !self.tab().is_table() {
+            self.view.filter_hooks_mut().set_filter(text, &mut self.cx)?;
             self.cx.detail.rewind();
-            if self.view.ignores_filter_order() {
+            if self.view.filter_hooks().ignores_filter_order() {
                 self.cx.warn_of_filter_order(text);
             }
         } else {
             let (columns, rows) = (&self.tab().columns, self.view.rows(self.cx.tab()));
-            let filter = Filter::checked(text, &Column::schema_with_rows(columns, &rows), &self.view.present())?;
+            let filter = Filter::checked(
+                text,
+                &Column::schema_with_rows(columns, &rows),
+                &self.view.time_hooks().present(),
+            )?;
             if !filter.warnings().is_empty() && !rows.iter().any(|row| filter.matches(&row.fields(columns))) {
                 return Err(filter.warnings().to_vec().into());
             }
             self.cx.state_mut().filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
         }
-        let is_applied = self.view.filter(self.cx.tab()).is_none() || !self.view.ignores_filter_order();
+        let is_applied = self.view.filter_hooks().filter(self.cx.tab()).is_none()
+            || !self.view.filter_hooks().ignores_filter_order();
         let order = filter_sort(text, &self.tab().columns).filter(|_| is_applied);
         let state = self.cx.state_mut();
         (state.version, state.table.filter_sort) = (None, order);
@@ -294,6 +305,12 @@ impl<V: View> ResourcePane<V> {
         Some(self.cx.selected_row()?.cell_text(index))
     }
 
+    /// Returns the timestamp of the selection.
+    #[must_use]
+    pub fn selected_time(&self) -> Option<Timestamp> {
+        self.view.time_hooks().selected_time(&self.cx)
+    }
+
     /// Returns the text at the right end of the pane's frame.
     #[must_use]
     pub fn status(&self) -> String {
@@ -303,7 +320,7 @@ impl<V: View> ResourcePane<V> {
         let state = self.cx.state();
         let filter =
             |(text, _): &(String, Filter)| format::filter_status(text, state.rows.len() as u64, state.total as u64);
-        let notices = match self.view.notices().len() {
+        let notices = match self.view.overview_hooks().notices().len() {
             0 => String::new(),
             count => format!("{} (i)", format::plural(count as u64, "notice")),
         };
@@ -319,7 +336,7 @@ impl<V: View> ResourcePane<V> {
     #[must_use]
     pub fn mode(&self) -> Mode {
         match &self.cx.modal {
-            None if self.is_body_focused() => self.view.body_mode(),
+            None if self.is_body_focused() => self.view.body_hooks().body_mode(),
             None | Some(Modal::Menu(_) | Modal::Page(_)) => Mode::Nav,
             Some(Modal::Confirm(confirm, _)) if !confirm.is_typing() => Mode::Nav,
             Some(_) => Mode::Input,

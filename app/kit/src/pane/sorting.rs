@@ -3,7 +3,7 @@
 use qd_core::filter::FieldType;
 
 use super::ResourcePane;
-use crate::{Sort, View};
+use crate::{Sort, View, hooks::HookAccess};
 
 pub(super) const FIXED_ORDER: &str = "these rows have a fixed order";
 
@@ -53,8 +53,8 @@ impl<V: View> ResourcePane<V> {
         let table = &self.cx.state().table;
         let previous = table.sort_column.and(self.current_sort());
         self.cx.mark_sort(tab, Some(sort));
-        if !self.view.sort_by(tab, sort, &mut self.cx) {
-            if !self.view.is_sortable(tab) {
+        if !self.view.row_hooks_mut().sort_by(tab, sort, &mut self.cx) {
+            if !self.view.row_hooks().is_sortable(tab) {
                 self.cx.mark_sort(tab, previous);
                 return Err(FIXED_ORDER.to_owned());
             }

@@ -18,6 +18,7 @@
 
 mod contract;
 mod guard;
+mod hooks;
 mod short_flags;
 
 #[test]

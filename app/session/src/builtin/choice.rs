@@ -8,7 +8,10 @@ use std::{
 };
 
 use qd_core::{Wake, filter::FieldType};
-use qd_kit::{ActionSpec, Column, Form, Line, ResourcePane, Row, Tab, TimeCursor, View, guard::Access, line};
+use qd_kit::{
+    ActionSpec, Column, DialogHooks, Form, Line, OverviewHooks, ResourcePane, Row, Tab, TimeCursor, View, ViewHooks,
+    guard::Access, line,
+};
 use qd_mux::PaneSpec;
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
@@ -137,6 +140,7 @@ impl View for ChoiceView {
     type Item = Target;
     type Action = Action;
     const KIND: &'static str = "choice";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview().dialog();
 
     fn title(&self, _: &Context) -> String {
         let kind = self.chooser.kind();
@@ -251,18 +255,6 @@ impl View for ChoiceView {
         rows
     }
 
-    fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
-        let Some(target) = cx.selected() else {
-            return Vec::new();
-        };
-        let mut lines = vec![Line::new()];
-        lines.extend(self.chooser.explain(target, size.cols));
-        lines.push(Line::new());
-        let notes = self.chooser.kind().choice.notes;
-        lines.extend(notes.iter().map(|note| line(*note, Role::TextDim)));
-        lines
-    }
-
     fn summary(&self, _: &Context) -> Option<Line> {
         let text = match self.discovery {
             Discovery::Due | Discovery::Running(_) => "Scanning this machine\u{2026}",
@@ -275,7 +267,23 @@ impl View for ChoiceView {
         };
         Some(line(text, Role::TextDim))
     }
+}
 
+impl OverviewHooks for ChoiceView {
+    fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
+        let Some(target) = cx.selected() else {
+            return Vec::new();
+        };
+        let mut lines = vec![Line::new()];
+        lines.extend(self.chooser.explain(target, size.cols));
+        lines.push(Line::new());
+        let notes = self.chooser.kind().choice.notes;
+        lines.extend(notes.iter().map(|note| line(*note, Role::TextDim)));
+        lines
+    }
+}
+
+impl DialogHooks for ChoiceView {
     fn submit_form(&mut self, _: &Action, form: &Form, cx: &mut Context) -> Result<(), String> {
         self.chooser.submit_form(form, cx)
     }

@@ -6,7 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use qd_build::{BuildEngine, BuildOptions, BuildRequest, BuildSnapshot, Command, EngineConfig, Phase, Task};
 use qd_core::{Handle, Policy, Record};
-use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, InputError, Line, Prompt, Row, View, format, line};
+use qd_kit::{
+    ActionSpec, Context, Detail, DialogHooks, Field, FieldKind, InputError, Line, OverviewHooks, Prompt, Row, View,
+    ViewHooks, format, line,
+};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode, base_dir,
@@ -91,6 +94,7 @@ impl View for BuildView {
     type Item = Option<Arc<Task>>;
     type Action = Action;
     const KIND: &'static str = "build";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview().dialog();
 
     fn title(&self, _: &Context<Self>) -> String {
         let project = self.state.root.file_name().unwrap_or_default().display();
@@ -173,14 +177,6 @@ impl View for BuildView {
                 let spec = pane_spec("diagnostics", &[("path", &root), ("ruff", "off")]);
                 cx.emit(new_tab("diagnostics".to_owned(), spec));
             }
-        }
-        Ok(())
-    }
-
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        if let Action::Input(task) = action {
-            let (task, text) = (task.clone(), format!("{text}\n"));
-            self.perform(Action::Send(Command::Input { task, text }), cx)?;
         }
         Ok(())
     }
@@ -268,7 +264,9 @@ impl View for BuildView {
             Phase::Ended => line(format!("failed in {time}: {progress}"), Role::TextError),
         })
     }
+}
 
+impl OverviewHooks for BuildView {
     fn banners(&self) -> Vec<Line> {
         let error = self
             .state
@@ -278,6 +276,16 @@ impl View for BuildView {
             .flat_map(|text| text.lines());
         let warnings = self.state.warnings.iter().map(|text| line(text, Role::TextWarn));
         error.map(|text| line(text, Role::TextError)).chain(warnings).collect()
+    }
+}
+
+impl DialogHooks for BuildView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        if let Action::Input(task) = action {
+            let (task, text) = (task.clone(), format!("{text}\n"));
+            self.perform(Action::Send(Command::Input { task, text }), cx)?;
+        }
+        Ok(())
     }
 }
 

@@ -19,8 +19,8 @@ use std::{
 use qd_container::{Command, Container, ContainerEngine, ContainerRow, DiskUsage, Endpoint, Reply, Resource, Snapshot};
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, TableAreas, View,
-    format, guard::Access, line, verbs::SelectedService,
+    ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    Row, RowHooks, Tab, TableAreas, View, ViewHooks, format, guard::Access, line, verbs::SelectedService,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -246,6 +246,7 @@ impl View for ContainerView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "container";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview();
 
     fn title(&self, _: &Context) -> String {
         // Without a setting, the session's variables or Docker context may have selected another machine.
@@ -407,32 +408,6 @@ impl View for ContainerView {
         (cx.detail.section != detail::LOGS).then_some(self.version)
     }
 
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        self.draw_preview(canvas, area, cx)
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        (tab == CONTAINERS).then(|| self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        let filter = ContainerRow::compile_filter(&[text.to_owned()], &qd_kit::now())?;
-        self.filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
-        self.version += 1;
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        if tab != CONTAINERS {
-            return FilterPrompt::HELP;
-        }
-        "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
-    }
-
     fn row_filter(&self, cx: &Context) -> Option<String> {
         let container = match cx.selected()? {
             Item::Container(row) => &row.container,
@@ -497,12 +472,44 @@ impl View for ContainerView {
         }
         Some(summary)
     }
+}
 
+impl RowHooks for ContainerView {
     fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, _: &mut Context) -> bool {
         if tab == CONTAINERS {
             self.sort_column = Some(sort.column);
         }
         false
+    }
+}
+
+impl FilterHooks for ContainerView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == CONTAINERS).then(|| self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        let filter = ContainerRow::compile_filter(&[text.to_owned()], &qd_kit::now())?;
+        self.filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
+        self.version += 1;
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        if tab != CONTAINERS {
+            return FilterPrompt::HELP;
+        }
+        "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
+    }
+}
+
+impl OverviewHooks for ContainerView {
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        self.draw_preview(canvas, area, cx)
     }
 
     fn notices(&self) -> Vec<String> {

@@ -15,8 +15,8 @@ use qd_core::{
     filter::FieldType::{Keyword, Number, Text},
 };
 use qd_kit::{
-    ActionSpec, Choice, Column, Detail, Field, FieldKind, FilterPrompt, InputError, Line, RowSource, Tab, View, format,
-    guard::Access, line,
+    ActionSpec, Choice, Column, Detail, Field, FieldKind, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    RowHooks, RowSource, Tab, View, ViewHooks, format, guard::Access, line,
 };
 use qd_lint::LintCommand;
 use qd_mux::PaneSpec;
@@ -189,6 +189,7 @@ impl View for DiagnosticsView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "diagnostics";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview();
 
     fn title(&self, _: &Context) -> String {
         format!("diagnostics \u{25b8} {}", self.listing.root.display())
@@ -287,10 +288,6 @@ impl View for DiagnosticsView {
             .is_some_and(|ruff| ruff.pending.take_if(is_preview).is_some())
     }
 
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        (tab == 0).then_some(&*self.listing)
-    }
-
     fn rows(&self, tab: usize) -> Vec<qd_kit::Row<Item>> {
         let group = tab.checked_sub(1).and_then(|group| self.listing.groups.get(group));
         group.cloned().unwrap_or_default()
@@ -298,18 +295,6 @@ impl View for DiagnosticsView {
 
     fn rows_version(&self, _: usize) -> Option<u64> {
         Some(self.listing_version)
-    }
-
-    /// Sorts the findings through the filter, which another thread applies.
-    fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, cx: &mut Context) -> bool {
-        let Some(field) = SORT_FIELDS.get(sort.column).filter(|_| tab == 0) else {
-            return false;
-        };
-        let order = format!("sort:{}{field}", if sort.is_descending { "-" } else { "" });
-        let terms = self.filter.0.split(' ').filter(|term| !term.starts_with("sort:"));
-        cx.set_filter(Vec::from_iter(terms.chain([order.as_str()])).join(" "));
-        cx.mark_sort(tab, None);
-        true
     }
 
     fn empty_text(&self, _: usize) -> String {
@@ -344,25 +329,6 @@ impl View for DiagnosticsView {
         Some(self.version + self.preview.version())
     }
 
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.filter.0.clone())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        (self.filter.1).publish(Some(Filter::checked(text, &Entry::schema(), &qd_kit::now())?));
-        text.trim().clone_into(&mut self.filter.0);
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        let rows = self
-            .listing
-            .entries
-            .iter()
-            .map(|(_, entry)| entry.fields(&self.listing.root));
-        FilterPrompt::complete(text, &Entry::schema(), rows)
-    }
-
     fn row_filter(&self, cx: &Context) -> Option<String> {
         let item = cx.selected()?;
         let code = item.entry.diagnostic.code.as_deref().map(format::filter_value);
@@ -391,7 +357,48 @@ impl View for DiagnosticsView {
         let counts = counts.map(|((count, noun), role)| (format::plural(count, noun) + "  ", role));
         Some(counts.chain([self.ruff_status()]).collect())
     }
+}
 
+impl RowHooks for DiagnosticsView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        (tab == 0).then_some(&*self.listing)
+    }
+
+    /// Sorts the findings through the filter, which another thread applies.
+    fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, cx: &mut Context) -> bool {
+        let Some(field) = SORT_FIELDS.get(sort.column).filter(|_| tab == 0) else {
+            return false;
+        };
+        let order = format!("sort:{}{field}", if sort.is_descending { "-" } else { "" });
+        let terms = self.filter.0.split(' ').filter(|term| !term.starts_with("sort:"));
+        cx.set_filter(Vec::from_iter(terms.chain([order.as_str()])).join(" "));
+        cx.mark_sort(tab, None);
+        true
+    }
+}
+
+impl FilterHooks for DiagnosticsView {
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.0.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        (self.filter.1).publish(Some(Filter::checked(text, &Entry::schema(), &qd_kit::now())?));
+        text.trim().clone_into(&mut self.filter.0);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        let rows = self
+            .listing
+            .entries
+            .iter()
+            .map(|(_, entry)| entry.fields(&self.listing.root));
+        FilterPrompt::complete(text, &Entry::schema(), rows)
+    }
+}
+
+impl OverviewHooks for DiagnosticsView {
     fn banners(&self) -> Vec<Line> {
         let dropped = self.listing.snapshot.sets.values().map(|set| set.dropped as u64);
         let dropped = Some(dropped.sum()).filter(|count| *count > 0);

@@ -10,8 +10,8 @@ use qd_fleet_collector::{
     protocol::{LogOutput, LogQuery},
 };
 use qd_kit::{
-    ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
-    guard::Access, line,
+    ActionSpec, Choice, Context, Detail, DialogHooks, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks, Row,
+    RowHooks, RowSource, Tab, View, ViewHooks, format, guard::Access, line,
 };
 use qd_pane::{RecordingHooks, SessionHooks, SessionLinks};
 use qd_tty::Size;
@@ -187,6 +187,7 @@ impl View for FleetView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "fleet";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview().dialog();
 
     fn title(&self, cx: &Context<Self>) -> String {
         let part = match cx.tab() {
@@ -274,10 +275,6 @@ impl View for FleetView {
         Some(self.versions[tab])
     }
 
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        (tab == LOGS).then_some(&self.entries)
-    }
-
     fn empty_text(&self, tab: usize) -> String {
         let (snapshot, hosts) = (&self.snapshot, |count: usize| format::plural(count as u64, "host"));
         let (timeline, checked) = (self.timeline(tab), snapshot.overview.count(Phase::Up));
@@ -307,36 +304,6 @@ impl View for FleetView {
             Item::Entry(entry) => detail::entry(entry),
             Item::Pattern(index) => detail::pattern(&snapshot.patterns.patterns.get(*index)?.0, overview),
         })
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        (tab >= LOGS).then(|| self.log_filter.clone())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
-        let mut query = self.query(text.trim(), LogOutput::Entries);
-        query.now = qd_kit::now().at;
-        Filters::new(&query).map_err(|error| error.to_string())?;
-        text.trim().clone_into(&mut self.log_filter);
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
-        let hosts = rows::hosts(&self.snapshot.overview, &self.marks);
-        let fields = hosts
-            .iter()
-            .filter(|_| cx.tab() >= LOGS)
-            .map(|row| row.fields(&rows::HOST_COLUMNS[..1]));
-        FilterPrompt::complete(text, &qd_fleet_collector::logs::schema(), fields)
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        match tab {
-            LOGS | PATTERNS => {
-                "words, level:>=warn, status:>=500, host:web1*, since:15m \u{b7} Enter runs it on the hosts"
-            }
-            _ => FilterPrompt::HELP,
-        }
     }
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
@@ -439,7 +406,47 @@ impl View for FleetView {
             _ => Vec::new(),
         })
     }
+}
 
+impl RowHooks for FleetView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        (tab == LOGS).then_some(&self.entries)
+    }
+}
+
+impl FilterHooks for FleetView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab >= LOGS).then(|| self.log_filter.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        let mut query = self.query(text.trim(), LogOutput::Entries);
+        query.now = qd_kit::now().at;
+        Filters::new(&query).map_err(|error| error.to_string())?;
+        text.trim().clone_into(&mut self.log_filter);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
+        let hosts = rows::hosts(&self.snapshot.overview, &self.marks);
+        let fields = hosts
+            .iter()
+            .filter(|_| cx.tab() >= LOGS)
+            .map(|row| row.fields(&rows::HOST_COLUMNS[..1]));
+        FilterPrompt::complete(text, &qd_fleet_collector::logs::schema(), fields)
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        match tab {
+            LOGS | PATTERNS => {
+                "words, level:>=warn, status:>=500, host:web1*, since:15m \u{b7} Enter runs it on the hosts"
+            }
+            _ => FilterPrompt::HELP,
+        }
+    }
+}
+
+impl OverviewHooks for FleetView {
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
         let overview = &self.snapshot.overview;
         let connected = overview.hosts.iter().filter(|state| state.phase.is_connected()).count();
@@ -482,7 +489,9 @@ impl View for FleetView {
             })
             .collect()
     }
+}
 
+impl DialogHooks for FleetView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         if matches!(action, Action::Answer) {
             self.answer(Some(text.to_owned()), cx);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use qd_core::{Fields, Filter, Schema, Timestamp, ValueRef, Wake, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Canvas, Column, Detail, Field, FieldKind, InputError, Line, Row, Tab, TableAreas, View, format,
+    ActionSpec, Canvas, Column, Detail, Field, FieldKind, FilterHooks, InputError, Line, OverviewHooks, Row, Tab,
+    TableAreas, View, ViewHooks, format,
     guard::Access,
     line,
     service::ServiceRef,
@@ -296,6 +297,7 @@ impl View for FilesView {
     type Item = usize;
     type Action = Action;
     const KIND: &'static str = "files";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.filter().overview();
 
     fn title(&self, _: &Context) -> String {
         let name = match &self.loaded {
@@ -449,6 +451,40 @@ impl View for FilesView {
         Some(self.version)
     }
 
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        Some(format!("file:{}", format::filter_value(&self.selected(cx)?.path)))
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        let files = self.files();
+        if let Some(search) = &self.search {
+            return format::filter_status(&search.text, cx.rows().len() as u64, files.len() as u64);
+        }
+        let Some(newest) = files.first() else {
+            return if matches!(self.loaded, Some(Ok(_))) {
+                "no files"
+            } else {
+                ""
+            }
+            .to_owned();
+        };
+        match (newest.comparisons.first(), newest.changed_at) {
+            (Some(last), Some(time)) => format!("{} {} {}", newest.name(), diff_size(&last.diff), when(time)),
+            (None, Some(time)) => format!(
+                "{}, last changed {}",
+                format::plural(files.len() as u64, "file"),
+                when(time)
+            ),
+            (_, None) => format::plural(files.len() as u64, "file"),
+        }
+    }
+
+    fn summary(&self, _: &Context) -> Option<Line> {
+        None
+    }
+}
+
+impl FilterHooks for FilesView {
     fn filter(&self, _: usize) -> Option<String> {
         Some(
             self.search
@@ -483,39 +519,9 @@ impl View for FilesView {
     fn filter_help(&self, _: usize) -> &'static str {
         "searches the lines: listen, \"proxy_pass http\", /80\\d\\d/, file:sites"
     }
+}
 
-    fn row_filter(&self, cx: &Context) -> Option<String> {
-        Some(format!("file:{}", format::filter_value(&self.selected(cx)?.path)))
-    }
-
-    fn status(&self, cx: &Context) -> String {
-        let files = self.files();
-        if let Some(search) = &self.search {
-            return format::filter_status(&search.text, cx.rows().len() as u64, files.len() as u64);
-        }
-        let Some(newest) = files.first() else {
-            return if matches!(self.loaded, Some(Ok(_))) {
-                "no files"
-            } else {
-                ""
-            }
-            .to_owned();
-        };
-        match (newest.comparisons.first(), newest.changed_at) {
-            (Some(last), Some(time)) => format!("{} {} {}", newest.name(), diff_size(&last.diff), when(time)),
-            (None, Some(time)) => format!(
-                "{}, last changed {}",
-                format::plural(files.len() as u64, "file"),
-                when(time)
-            ),
-            (_, None) => format::plural(files.len() as u64, "file"),
-        }
-    }
-
-    fn summary(&self, _: &Context) -> Option<Line> {
-        None
-    }
-
+impl OverviewHooks for FilesView {
     fn notices(&self) -> Vec<String> {
         let blocker = self.loaded.as_ref().and_then(|_| self.watch.blocker());
         let mut notices =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use qd_core::{Handle, TimeContext, Timestamp};
 use qd_kit::{
-    ActionSpec, Canvas, Cursor, Focus, Line, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Cursor, Focus, Line, Tab, TimeHooks, View, ViewHooks,
     guard::Access,
     verbs::{SelectedService, ServiceVerb},
 };
@@ -32,6 +32,7 @@ impl View for MapView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "service";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.time().body();
 
     fn title(&self, _: &Context) -> String {
         let name = if self.scene.name.is_empty() {
@@ -111,14 +112,6 @@ impl View for MapView {
         self.poll(cx);
     }
 
-    fn present(&self) -> TimeContext {
-        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
-    }
-
-    fn selected_time(&self, _: &Context) -> Option<Timestamp> {
-        Some(self.selected()?.finding.as_ref()?.since)
-    }
-
     fn selected_service(&self, _: &Context) -> Option<SelectedService> {
         // The map has its own action for that, so that a short hint bar still has room for the other verbs.
         Some(self.selected()?.service.clone()?.without(ServiceVerb::OpenTab))
@@ -136,7 +129,19 @@ impl View for MapView {
     fn summary(&self, _: &Context) -> Option<Line> {
         None
     }
+}
 
+impl TimeHooks for MapView {
+    fn present(&self) -> TimeContext {
+        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
+    }
+
+    fn selected_time(&self, _: &Context) -> Option<Timestamp> {
+        Some(self.selected()?.finding.as_ref()?.since)
+    }
+}
+
+impl BodyHooks for MapView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         self.map.draw(canvas, area, focus);
         // The rows that it wants are known only now.

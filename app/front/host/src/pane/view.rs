@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{Filter, Handle, HumanDuration, TimeContext, Timestamp};
 use qd_diagnosis::{Coverage, text};
 use qd_kit::{
-    ActionSpec, Canvas, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, TableAreas, View,
-    format, guard::Access, line,
+    ActionSpec, Canvas, Chart, Choice, Detail, DialogHooks, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    Row, RowHooks, RowSource, Tab, TableAreas, TimeHooks, View, ViewHooks, format, guard::Access, line,
 };
 use qd_pane::view::no_match_text;
 use qd_tty::{Rect, Size};
@@ -118,6 +118,7 @@ impl View for HostView {
     type Item = Selection;
     type Action = Action;
     const KIND: &'static str = "host";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview().dialog();
 
     fn title(&self, cx: &Context) -> String {
         let hostname = self.state().map(|state| state.sample.machine.hostname.as_str());
@@ -204,10 +205,6 @@ impl View for HostView {
         self.poll_change_diff(cx);
     }
 
-    fn present(&self) -> TimeContext {
-        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
-    }
-
     fn back(&mut self, cx: &mut Context) -> bool {
         let is_unfiltered = self.lists.get(cx.tab()).is_some_and(|list| list.filter_text.is_empty());
         if is_unfiltered && cx.tab() == FINDINGS && self.show_ended(false) {
@@ -224,10 +221,6 @@ impl View for HostView {
 
     fn rows_version(&self, _: usize) -> Option<u64> {
         Some(self.version)
-    }
-
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Selection>> {
-        Some(self.lists.get(tab)?.rows(self.state()?))
     }
 
     fn empty_text(&self, tab: usize) -> String {
@@ -254,44 +247,6 @@ impl View for HostView {
 
     fn detail_version(&self, _: &Context) -> Option<u64> {
         Some(self.version)
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        Some(self.lists.get(tab)?.filter_text.clone())
-    }
-
-    fn set_filter(&mut self, text: &str, cx: &mut Context) -> Result<(), InputError> {
-        let filter = Filter::checked(text, &self.lists[cx.tab()].kind.schema(), &self.present())?;
-        // A misspelt field would match nothing, which looks like a healthy machine.
-        if !filter.warnings().is_empty() {
-            return Err(filter.warnings().to_vec().into());
-        }
-        let list = self.change_list(cx.tab(), cx);
-        if !filter.sort().is_empty() {
-            list.query.sort.clear();
-        }
-        (list.filter_text, list.query.filter) = (text.trim().to_owned(), filter);
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, cx: &Context) -> Vec<Choice> {
-        let kind = self.lists[cx.tab()].kind;
-        let table = self
-            .state()
-            .map(|state| crate::table(kind, state, &self.facts, &Query::default()));
-        let rows = table.iter().flat_map(Table::rows).map(TableRow::fields);
-        FilterPrompt::complete(text, &kind.schema(), rows)
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        match tab {
-            PROCESSES => "nginx, user:www-data, cpu:>10, memory:>1GiB, sort:-fds \u{b7} Tab completes",
-            DISKS => "/var, use:>90, type:ext4, sort:free \u{b7} Tab completes",
-            NETWORK => "nginx, port:443, state:listen, recvq:>0 \u{b7} Tab completes",
-            SERVICES => "nginx, failing:true, errors:>1, kind:database \u{b7} Tab completes",
-            CHANGES => "nginx, kind:package, -kind:login, since:1h \u{b7} Tab completes",
-            _ => FilterPrompt::HELP,
-        }
     }
 
     fn row_filter(&self, cx: &Context) -> Option<String> {
@@ -331,13 +286,11 @@ impl View for HostView {
             .filter(|_| !self.is_small() && !cx.is_detail_open());
         text.map(|text| line(text, Role::TextDim))
     }
+}
 
-    fn notices(&self) -> Vec<String> {
-        // The verdict points to what is hidden, and a narrow frame has no room for both.
-        if self.size.cols < MIN_NOTICES_WIDTH && self.assessment.hidden().next().is_some() {
-            return Vec::new();
-        }
-        self.all_notices()
+impl RowHooks for HostView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Selection>> {
+        Some(self.lists.get(tab)?.rows(self.state()?))
     }
 
     fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, cx: &mut Context) -> bool {
@@ -353,6 +306,62 @@ impl View for HostView {
             is_descending: sort.is_descending,
         }];
         true
+    }
+}
+
+impl FilterHooks for HostView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        Some(self.lists.get(tab)?.filter_text.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        let filter = Filter::checked(text, &self.lists[cx.tab()].kind.schema(), &self.present())?;
+        // A misspelt field would match nothing, which looks like a healthy machine.
+        if !filter.warnings().is_empty() {
+            return Err(filter.warnings().to_vec().into());
+        }
+        let list = self.change_list(cx.tab(), cx);
+        if !filter.sort().is_empty() {
+            list.query.sort.clear();
+        }
+        (list.filter_text, list.query.filter) = (text.trim().to_owned(), filter);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, cx: &Context) -> Vec<Choice> {
+        let kind = self.lists[cx.tab()].kind;
+        let table = self
+            .state()
+            .map(|state| crate::table(kind, state, &self.facts, &Query::default()));
+        let rows = table.iter().flat_map(Table::rows).map(TableRow::fields);
+        FilterPrompt::complete(text, &kind.schema(), rows)
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        match tab {
+            PROCESSES => "nginx, user:www-data, cpu:>10, memory:>1GiB, sort:-fds \u{b7} Tab completes",
+            DISKS => "/var, use:>90, type:ext4, sort:free \u{b7} Tab completes",
+            NETWORK => "nginx, port:443, state:listen, recvq:>0 \u{b7} Tab completes",
+            SERVICES => "nginx, failing:true, errors:>1, kind:database \u{b7} Tab completes",
+            CHANGES => "nginx, kind:package, -kind:login, since:1h \u{b7} Tab completes",
+            _ => FilterPrompt::HELP,
+        }
+    }
+}
+
+impl TimeHooks for HostView {
+    fn present(&self) -> TimeContext {
+        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
+    }
+}
+
+impl OverviewHooks for HostView {
+    fn notices(&self) -> Vec<String> {
+        // The verdict points to what is hidden, and a narrow frame has no room for both.
+        if self.size.cols < MIN_NOTICES_WIDTH && self.assessment.hidden().next().is_some() {
+            return Vec::new();
+        }
+        self.all_notices()
     }
 
     fn row_at_position(&self, x: u16, y: u16, cx: &Context) -> Option<usize> {
@@ -396,7 +405,9 @@ impl View for HostView {
     fn charts(&self, cx: &Context) -> Vec<Chart> {
         self.cached_charts(cx)
     }
+}
 
+impl DialogHooks for HostView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
         self.submit_signal(action, text, cx)
     }

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use qd_command::time::TimeArg;
 use qd_core::{Timestamp, Wake};
 use qd_kit::{
-    ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Cursor, Detail, DetailView, DialogHooks, Focus, InputError, Line, PaneEvent, Prompt,
+    Scroll, Tab, View, ViewHooks,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
@@ -234,6 +235,7 @@ impl View for WhyView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "why";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         format!(
@@ -289,20 +291,6 @@ impl View for WhyView {
         Ok(())
     }
 
-    fn submit(&mut self, _: &Action, text: &str, _: &mut Context) -> Result<(), InputError> {
-        let (text, selection) = split_selection(text, &self.cluster.selection);
-        let target = Some(text).filter(|text| !text.is_empty()).map(parse_target);
-        let target = target.transpose().map_err(|error| error.to_string())?;
-        if target != self.question.target || selection != self.cluster.selection {
-            self.cluster.selection = selection;
-            // That number was chosen for another URL.
-            self.question.requests = None;
-            (self.question.target, self.start_ticks, self.state) = (target, None, State::Idle);
-            self.steps.clear();
-        }
-        self.start().map_err(|refused| refused.0.into())
-    }
-
     fn update(&mut self, _: &mut Context) {
         while let State::Running(worker) = &self.state
             && let Some(event) = worker.next_event()
@@ -339,7 +327,25 @@ impl View for WhyView {
     fn summary(&self, _: &Context) -> Option<Line> {
         None
     }
+}
 
+impl DialogHooks for WhyView {
+    fn submit(&mut self, _: &Action, text: &str, _: &mut Context) -> Result<(), InputError> {
+        let (text, selection) = split_selection(text, &self.cluster.selection);
+        let target = Some(text).filter(|text| !text.is_empty()).map(parse_target);
+        let target = target.transpose().map_err(|error| error.to_string())?;
+        if target != self.question.target || selection != self.cluster.selection {
+            self.cluster.selection = selection;
+            // That number was chosen for another URL.
+            self.question.requests = None;
+            (self.question.target, self.start_ticks, self.state) = (target, None, State::Idle);
+            self.steps.clear();
+        }
+        self.start().map_err(|refused| refused.0.into())
+    }
+}
+
+impl BodyHooks for WhyView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, _: &mut Context) -> Cursor {
         let lines = self.lines(Some(area.w.saturating_sub(2)), canvas.theme.glyphs());
         if std::mem::take(&mut self.has_news) {

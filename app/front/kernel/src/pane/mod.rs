@@ -8,8 +8,8 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{Filter, Handle, Policy, Record, Timestamp};
 use qd_kernel::{Entry, EntryBuffer, KernelEngine, KernelStatus, Snapshot, Source};
 use qd_kit::{
-    ActionSpec, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View,
-    format, guard::Access, line,
+    ActionSpec, Choice, Context, Detail, Field, FieldKind, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    Row, RowHooks, RowSource, Tab, TimeHooks, View, ViewHooks, format, guard::Access, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -131,6 +131,7 @@ impl View for KernelView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "kernel";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview();
 
     fn title(&self, _: &Context<Self>) -> String {
         match &self.source {
@@ -215,29 +216,12 @@ impl View for KernelView {
         }
     }
 
-    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
-        self.positioned_tab = (at.is_some() && self.snapshot.is_loaded).then(|| cx.tab());
-        let Some(at) = at else {
-            return [LOG, REPORTS].into_iter().for_each(|tab| cx.follow(tab));
-        };
-        let Some(list) = self.lists.get(cx.tab()) else { return };
-        if let Some(entry) = list.entry_at(at) {
-            cx.select(entry.id.to_string());
-        } else if !list.shown.is_empty() {
-            cx.info("this log has no dates, so it cannot follow the time cursor");
-        }
-    }
-
     fn rows(&self, _: usize) -> Vec<Row<Item>> {
         rows::module_rows(&self.snapshot.status)
     }
 
     fn rows_version(&self, _: usize) -> Option<u64> {
         Some(self.version)
-    }
-
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        Some(self.lists.get(tab)?)
     }
 
     fn empty_text(&self, tab: usize) -> String {
@@ -266,31 +250,6 @@ impl View for KernelView {
     fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
         // An entry never changes, but after a reload its ID may belong to another one.
         Some(selected_entry(cx).map_or(self.version, |entry| Arc::as_ptr(&entry).addr() as u64))
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        let filter = self.lists.get(tab)?.filter.as_ref();
-        Some(filter.map(|(text, _)| text.clone()).unwrap_or_default())
-    }
-
-    fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        let filter = Filter::checked(text, &Entry::schema(), &qd_kit::now())?;
-        if !filter.sort().is_empty() || filter.limit().is_some() {
-            return Err("sort: and limit: are unsupported in a log".into());
-        }
-        let list = self
-            .lists
-            .get_mut(cx.tab())
-            .ok_or("this tab has no messages to filter")?;
-        list.filter = (!text.trim().is_empty()).then(|| (text.trim().to_owned(), filter));
-        list.reset();
-        self.sync_lists();
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
-        let reports = self.snapshot.reports.entries().iter().rev();
-        FilterPrompt::complete(text, &Entry::schema(), reports.map(|entry| rows::EntryFields(entry)))
     }
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
@@ -324,7 +283,57 @@ impl View for KernelView {
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
         Some(detail::summary(&self.snapshot.status))
     }
+}
 
+impl RowHooks for KernelView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        Some(self.lists.get(tab)?)
+    }
+}
+
+impl FilterHooks for KernelView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        let filter = self.lists.get(tab)?.filter.as_ref();
+        Some(filter.map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let filter = Filter::checked(text, &Entry::schema(), &qd_kit::now())?;
+        if !filter.sort().is_empty() || filter.limit().is_some() {
+            return Err("sort: and limit: are unsupported in a log".into());
+        }
+        let list = self
+            .lists
+            .get_mut(cx.tab())
+            .ok_or("this tab has no messages to filter")?;
+        list.filter = (!text.trim().is_empty()).then(|| (text.trim().to_owned(), filter));
+        list.reset();
+        self.sync_lists();
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let reports = self.snapshot.reports.entries().iter().rev();
+        FilterPrompt::complete(text, &Entry::schema(), reports.map(|entry| rows::EntryFields(entry)))
+    }
+}
+
+impl TimeHooks for KernelView {
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        self.positioned_tab = (at.is_some() && self.snapshot.is_loaded).then(|| cx.tab());
+        let Some(at) = at else {
+            return [LOG, REPORTS].into_iter().for_each(|tab| cx.follow(tab));
+        };
+        let Some(list) = self.lists.get(cx.tab()) else { return };
+        if let Some(entry) = list.entry_at(at) {
+            cx.select(entry.id.to_string());
+        } else if !list.shown.is_empty() {
+            cx.info("this log has no dates, so it cannot follow the time cursor");
+        }
+    }
+}
+
+impl OverviewHooks for KernelView {
     fn metrics(&self, cx: &Context<Self>) -> Vec<String> {
         let (snapshot, reports) = (&self.snapshot, &self.snapshot.reports);
         if snapshot.log.entries().is_empty() {

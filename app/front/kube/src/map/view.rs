@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_kit::{
-    ActionSpec, Canvas, Confirm, Cursor, Focus, Line, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Confirm, Cursor, DialogHooks, Focus, Line, Tab, View, ViewHooks,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
@@ -268,6 +268,7 @@ impl View for MapView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "service";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let Some(Home { object, cluster }) = &self.home else {
@@ -354,10 +355,6 @@ impl View for MapView {
         Ok(())
     }
 
-    fn cancel(&mut self, _: &Action, _: &mut Context) {
-        self.restart = None;
-    }
-
     fn update(&mut self, cx: &mut Context) {
         self.collect_map();
         self.collect_restart(cx);
@@ -402,7 +399,15 @@ impl View for MapView {
             Role::TextDim,
         ))
     }
+}
 
+impl DialogHooks for MapView {
+    fn cancel(&mut self, _: &Action, _: &mut Context) {
+        self.restart = None;
+    }
+}
+
+impl BodyHooks for MapView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, mut area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         let Some(plan) = self.questioned_plan() else {
             self.widget.draw(canvas, area, focus);

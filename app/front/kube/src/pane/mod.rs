@@ -14,8 +14,8 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Cursor, Detail, Field, FieldKind, FilterPrompt, Focus, InputError, Line, Row,
-    RowSource, Scroll, Tab, TableAreas, View, format,
+    ActionSpec, BodyHooks, Canvas, Choice, Cursor, Detail, DialogHooks, Field, FieldKind, FilterHooks, FilterPrompt,
+    Focus, InputError, Line, OverviewHooks, Row, RowHooks, RowSource, Scroll, Tab, TableAreas, View, ViewHooks, format,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
@@ -336,6 +336,7 @@ impl View for KubeView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "kube";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview().dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let (snapshot, target) = (&self.snapshot, &self.snapshot.target);
@@ -463,24 +464,6 @@ impl View for KubeView {
         Some(self.version)
     }
 
-    fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, cx: &mut Context) -> bool {
-        if tab == OBJECTS {
-            let is_reversal = self.list.sort_column() == Some(sort.column);
-            self.list.sort = if is_reversal {
-                Some(sort)
-            } else {
-                self.list.initial_sort(sort.column)
-            };
-            self.list.sync();
-            cx.mark_sort(tab, self.list.sort);
-        }
-        tab == OBJECTS
-    }
-
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        (tab == OBJECTS).then_some(&self.list as _)
-    }
-
     fn empty_text(&self, tab: usize) -> String {
         match (tab, &self.snapshot.outage) {
             (OBJECTS, _) => self.empty_objects_text(),
@@ -500,30 +483,6 @@ impl View for KubeView {
 
     fn detail_version(&self, _: &Context) -> Option<u64> {
         Some(self.details.version)
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        (tab == OBJECTS && self.sheet.is_none()).then(|| self.list.filter_text.clone())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        self.list.set_filter(text)
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        let Some(table) = &self.list.table else {
-            return Vec::new();
-        };
-        let rows = table.rows.iter().map(|row| table.fields(row, self.list.now));
-        FilterPrompt::complete(text, &table.schema(), rows)
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        if tab == OBJECTS {
-            "word, restarts:>0, age:<5m, ready:<1, health:failing \u{b7} Tab completes"
-        } else {
-            FilterPrompt::HELP
-        }
     }
 
     fn row_filter(&self, cx: &Context) -> Option<String> {
@@ -590,7 +549,55 @@ impl View for KubeView {
             _ => Vec::new(),
         })
     }
+}
 
+impl RowHooks for KubeView {
+    fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, cx: &mut Context) -> bool {
+        if tab == OBJECTS {
+            let is_reversal = self.list.sort_column() == Some(sort.column);
+            self.list.sort = if is_reversal {
+                Some(sort)
+            } else {
+                self.list.initial_sort(sort.column)
+            };
+            self.list.sync();
+            cx.mark_sort(tab, self.list.sort);
+        }
+        tab == OBJECTS
+    }
+
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        (tab == OBJECTS).then_some(&self.list as _)
+    }
+}
+
+impl FilterHooks for KubeView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == OBJECTS && self.sheet.is_none()).then(|| self.list.filter_text.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        self.list.set_filter(text)
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        let Some(table) = &self.list.table else {
+            return Vec::new();
+        };
+        let rows = table.rows.iter().map(|row| table.fields(row, self.list.now));
+        FilterPrompt::complete(text, &table.schema(), rows)
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        if tab == OBJECTS {
+            "word, restarts:>0, age:<5m, ready:<1, health:failing \u{b7} Tab completes"
+        } else {
+            FilterPrompt::HELP
+        }
+    }
+}
+
+impl OverviewHooks for KubeView {
     fn banners(&self) -> Vec<Line> {
         let mut banners = Vec::from_iter(self.drain.as_ref().map(DrainProgress::banner));
         let Some(outage) = self.snapshot.outage.as_ref().filter(|_| self.snapshot.table.is_some()) else {
@@ -610,18 +617,9 @@ impl View for KubeView {
             .set(self.sheet.as_ref().is_some_and(|sheet| sheet.kind == SheetKind::Secret));
         None
     }
+}
 
-    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, _: &mut Context) -> Cursor {
-        self.sheet.as_mut()?.draw(canvas, area, focus);
-        None
-    }
-
-    fn scroll_body(&mut self, scroll: Scroll, _: &mut Context) {
-        if let Some(sheet) = &mut self.sheet {
-            sheet.view.scroll(scroll);
-        }
-    }
-
+impl DialogHooks for KubeView {
     fn cancel(&mut self, _: &Action, cx: &mut Context) {
         self.end_question(cx);
         if self
@@ -643,6 +641,19 @@ impl View for KubeView {
             return Vec::new();
         };
         self.completions(question, text)
+    }
+}
+
+impl BodyHooks for KubeView {
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, _: &mut Context) -> Cursor {
+        self.sheet.as_mut()?.draw(canvas, area, focus);
+        None
+    }
+
+    fn scroll_body(&mut self, scroll: Scroll, _: &mut Context) {
+        if let Some(sheet) = &mut self.sheet {
+            sheet.view.scroll(scroll);
+        }
     }
 }
 

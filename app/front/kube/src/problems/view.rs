@@ -9,7 +9,7 @@ use std::{
 use qd_core::Severity;
 use qd_diagnosis::{Verdict, diagnose};
 use qd_kit::{
-    ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format,
+    ActionSpec, Detail, Line, OverviewHooks, PaneEvent, Row, Tab, View, ViewHooks, format,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
@@ -283,6 +283,7 @@ impl View for ProblemsView {
     type Item = usize;
     type Action = Action;
     const KIND: &'static str = "kube";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview();
 
     fn title(&self, _: &Context) -> String {
         let Connection { config, scope, .. } = &self.connection;
@@ -482,7 +483,9 @@ impl View for ProblemsView {
         summary.push((format!("checked {age} ago{running}"), Role::TextDim));
         Some(summary)
     }
+}
 
+impl OverviewHooks for ProblemsView {
     fn banners(&self) -> Vec<Line> {
         let error = self
             .error

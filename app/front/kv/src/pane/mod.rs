@@ -26,8 +26,9 @@ use std::{
 
 use qd_core::{Handle, Timestamp, Wake, WakeGuard, WatchCell};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Column, Context, Detail, Edited, FilterPrompt, Form, InputError, Line, Row, Tab,
-    TableAreas, View, format, guard::Access, line, verbs::SelectedService,
+    ActionSpec, Canvas, Choice, Column, Context, Detail, DialogHooks, Edited, FilterHooks, FilterPrompt, Form,
+    InputError, Line, OverviewHooks, Row, RowHooks, Tab, TableAreas, TimeHooks, View, ViewHooks, format, guard::Access,
+    line, verbs::SelectedService,
 };
 use qd_kv_view::{Backend, CanWrite, Cluster, ClusterStatus, CommandError, Keyspace, MAX_LEASES, Observations, Writes};
 use qd_mux::PaneSpec;
@@ -240,6 +241,7 @@ impl View for KvView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "kv";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview().dialog();
 
     fn title(&self, cx: &Context<Self>) -> String {
         let status = self.cluster.picture();
@@ -271,15 +273,6 @@ impl View for KvView {
         Ok(self.run_action(action, cx)?)
     }
 
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        let Action::Prompt(input) = action else { return Ok(()) };
-        Ok(self.submit_input(*input, text, cx).map_err(String::from)?)
-    }
-
-    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
-        Ok(self.use_certificates(form)?)
-    }
-
     fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
         let (service, status) = (self.service.as_ref()?, self.cluster.picture());
         // The other members of a cluster may be other services, or on other machines.
@@ -291,13 +284,6 @@ impl View for KvView {
         let is_ambiguous = matches!(cx.selected(), Some(Item::Node(_))) && status.nodes.len() > 1 && !has_one_address;
         let reason = is_ambiguous.then_some("this row may be another member; select the service on its map");
         Some(service.selection().read_only(reason))
-    }
-
-    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
-        if let Action::Write(write) = action {
-            write.confirm_edit(edited, cx);
-        }
-        Ok(())
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
@@ -320,15 +306,6 @@ impl View for KvView {
         }
         self.finish_reclaim(cx);
         self.schedule_follow_up(cx);
-    }
-
-    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
-        let Some(at) = at else { return cx.follow(EVENTS) };
-        cx.show_tab(EVENTS);
-        let rows = self.rows(EVENTS);
-        if let Some(row) = rows.iter().rfind(|row| row.time <= Some(at)).or(rows.first()) {
-            cx.select(&row.key);
-        }
     }
 
     fn back(&mut self, cx: &mut Context<Self>) -> bool {
@@ -365,10 +342,6 @@ impl View for KvView {
             USAGE => self.version + self.usage.as_ref().map_or(0, usage::UsageScan::version),
             _ => self.version_base + self.health.version(),
         })
-    }
-
-    fn is_sortable(&self, tab: usize) -> bool {
-        tab != KEYS || !self.shows_folders()
     }
 
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
@@ -412,26 +385,6 @@ impl View for KvView {
             KEYS => self.version,
             _ => self.version + self.health.version(),
         })
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        (tab == KEYS).then(|| self.scan.as_ref().map(|scan| scan.text.clone()).unwrap_or_default())
-    }
-
-    fn ignores_filter_order(&self) -> bool {
-        true
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
-        self.scan = browse::KeyScan::from_filter(text)?;
-        self.restart_scan();
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
-        let loaded = self.tree_rows();
-        let rows = cx.rows().iter().chain(&loaded).map(|row| row.fields(rows::KEY_COLUMNS));
-        FilterPrompt::complete(text, &Column::schema(rows::KEY_COLUMNS), rows)
     }
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
@@ -511,7 +464,48 @@ impl View for KvView {
         let parts = Vec::from_iter(parts.into_iter().flatten().chain(latencies));
         Some(line(parts.join(" \u{b7} "), Role::TextDim))
     }
+}
 
+impl RowHooks for KvView {
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab != KEYS || !self.shows_folders()
+    }
+}
+
+impl FilterHooks for KvView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == KEYS).then(|| self.scan.as_ref().map(|scan| scan.text.clone()).unwrap_or_default())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        self.scan = browse::KeyScan::from_filter(text)?;
+        self.restart_scan();
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
+        let loaded = self.tree_rows();
+        let rows = cx.rows().iter().chain(&loaded).map(|row| row.fields(rows::KEY_COLUMNS));
+        FilterPrompt::complete(text, &Column::schema(rows::KEY_COLUMNS), rows)
+    }
+}
+
+impl TimeHooks for KvView {
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        let Some(at) = at else { return cx.follow(EVENTS) };
+        cx.show_tab(EVENTS);
+        let rows = self.rows(EVENTS);
+        if let Some(row) = rows.iter().rfind(|row| row.time <= Some(at)).or(rows.first()) {
+            cx.select(&row.key);
+        }
+    }
+}
+
+impl OverviewHooks for KvView {
     fn metrics(&self, cx: &Context<Self>) -> Vec<String> {
         let status = self.cluster.picture();
         let writes = self.history.charted_writes().filter(|_| cx.main_tab() == CLUSTER);
@@ -541,6 +535,24 @@ impl View for KvView {
                 &charts,
             )
         })
+    }
+}
+
+impl DialogHooks for KvView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let Action::Prompt(input) = action else { return Ok(()) };
+        Ok(self.submit_input(*input, text, cx).map_err(String::from)?)
+    }
+
+    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
+        Ok(self.use_certificates(form)?)
+    }
+
+    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
+        if let Action::Write(write) = action {
+            write.confirm_edit(edited, cx);
+        }
+        Ok(())
     }
 }
 

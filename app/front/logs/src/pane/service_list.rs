@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::{Wake, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Column, Detail, Line, Marks, Row, Tab, View, field,
+    ActionSpec, Column, Detail, Line, Marks, OverviewHooks, Row, Tab, View, ViewHooks, field,
     format::{clock, plural, severity_role},
     guard::Access,
     line,
@@ -259,6 +259,7 @@ impl View for ServiceList {
     type Item = Arc<ServiceRow>;
     type Action = Action;
     const KIND: &'static str = "logs";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview();
 
     fn title(&self, _: &Context) -> String {
         "logs \u{25b8} services".to_owned()
@@ -380,6 +381,37 @@ impl View for ServiceList {
         Some(Detail::new(row.service.to_string(), facts.chain(logs).collect()))
     }
 
+    fn status(&self, _: &Context) -> String {
+        let Some(age) = self.refreshed_at.map(|at| at.elapsed()) else {
+            return String::new();
+        };
+        let failing = self.rows.iter().filter(|row| row.has_errors()).count();
+        let mut parts = vec![plural(self.rows.len() as u64, "service")];
+        parts.extend((!self.marks.is_empty()).then(|| format!("{} marked", self.marks.len())));
+        parts.extend((failing > 0).then(|| format!("{failing} with errors")));
+        parts.extend((self.unreadable() > 0).then(|| format!("{} unreadable", self.unreadable())));
+        parts.extend((age > MAX_ROW_AGE).then(|| format!("as of {} ago", qd_pane::view::age_text(age))));
+        parts.join(", ")
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        Some(cx.selected().map_or_else(Vec::new, |row| match row.note() {
+            note if note.is_empty() || row.activity.problem.is_none() && row.has_errors() => {
+                line(row.service.locations.join("  "), Role::TextDim)
+            }
+            note => line(
+                note,
+                if row.activity.problem.is_some() {
+                    Role::TextWarn
+                } else {
+                    Role::Text
+                },
+            ),
+        }))
+    }
+}
+
+impl OverviewHooks for ServiceList {
     fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
         let Some(row) = cx
             .selected()
@@ -415,35 +447,6 @@ impl View for ServiceList {
             ]);
         }
         lines
-    }
-
-    fn status(&self, _: &Context) -> String {
-        let Some(age) = self.refreshed_at.map(|at| at.elapsed()) else {
-            return String::new();
-        };
-        let failing = self.rows.iter().filter(|row| row.has_errors()).count();
-        let mut parts = vec![plural(self.rows.len() as u64, "service")];
-        parts.extend((!self.marks.is_empty()).then(|| format!("{} marked", self.marks.len())));
-        parts.extend((failing > 0).then(|| format!("{failing} with errors")));
-        parts.extend((self.unreadable() > 0).then(|| format!("{} unreadable", self.unreadable())));
-        parts.extend((age > MAX_ROW_AGE).then(|| format!("as of {} ago", qd_pane::view::age_text(age))));
-        parts.join(", ")
-    }
-
-    fn summary(&self, cx: &Context) -> Option<Line> {
-        Some(cx.selected().map_or_else(Vec::new, |row| match row.note() {
-            note if note.is_empty() || row.activity.problem.is_none() && row.has_errors() => {
-                line(row.service.locations.join("  "), Role::TextDim)
-            }
-            note => line(
-                note,
-                if row.activity.problem.is_some() {
-                    Role::TextWarn
-                } else {
-                    Role::Text
-                },
-            ),
-        }))
     }
 
     fn banners(&self) -> Vec<Line> {

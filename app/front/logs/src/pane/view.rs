@@ -7,8 +7,8 @@ use std::{
 
 use qd_core::{Record, Timestamp, Value};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
-    Scroll, Tab, TableAreas, View,
+    ActionSpec, BodyHooks, Canvas, Choice, Cursor, Detail, DialogHooks, Focus, InputError, Line, OverviewHooks,
+    PaneEvent, Prompt, Refused, ResourcePane, Row, RowHooks, Scroll, Tab, TableAreas, TimeHooks, View, ViewHooks,
     format::{grouped, plural},
     guard::Access,
     line, now,
@@ -45,6 +45,7 @@ impl View for LogView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "logs";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().time().overview().dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let subject = match self.snapshot().sources.as_slice() {
@@ -132,17 +133,6 @@ impl View for LogView {
         self.update_fields(cx);
     }
 
-    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
-        self.go_to_time_cursor(at);
-    }
-
-    fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
-        if hides_lines(cx) {
-            return cx.selected_row()?.time;
-        }
-        self.selected()?.time
-    }
-
     fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
         self.line_service().filter(|_| !hides_lines(cx))
     }
@@ -175,14 +165,6 @@ impl View for LogView {
 
     fn selection_changed(&mut self, cx: &mut Context) {
         self.fields.stay_at_top(cx);
-    }
-
-    fn is_sortable(&self, tab: usize) -> bool {
-        tab != COMPARE
-    }
-
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        self.fields.draw(canvas, area, cx)
     }
 
     fn rows_version(&self, tab: usize) -> Option<u64> {
@@ -300,6 +282,31 @@ impl View for LogView {
         let text = self.panel_summary(cx).or_else(|| self.position_summary());
         Some(line(plain(&text.unwrap_or_default()), Role::TextDim))
     }
+}
+
+impl RowHooks for LogView {
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab != COMPARE
+    }
+}
+
+impl TimeHooks for LogView {
+    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
+        self.go_to_time_cursor(at);
+    }
+
+    fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
+        if hides_lines(cx) {
+            return cx.selected_row()?.time;
+        }
+        self.selected()?.time
+    }
+}
+
+impl OverviewHooks for LogView {
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        self.fields.draw(canvas, area, cx)
+    }
 
     fn banners(&self) -> Vec<Line> {
         let service = self.service.iter().filter(|_| !self.locations.is_empty());
@@ -322,7 +329,9 @@ impl View for LogView {
         }
         parts
     }
+}
 
+impl DialogHooks for LogView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
         if let Action::Fields(FieldsAction::Measure) = action {
             return Ok(self.fields.measure(text.trim())?);
@@ -376,7 +385,9 @@ impl View for LogView {
             cx.info("nothing was written");
         }
     }
+}
 
+impl BodyHooks for LogView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         // The recorder also draws panes that nobody sees, but never with the focus.
         if focus == Focus::Focused {

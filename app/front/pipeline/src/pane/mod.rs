@@ -16,8 +16,8 @@ use qd_core::{
     supervise::{Engine, PendingReply, Policy},
 };
 use qd_kit::{
-    ActionSpec, Chart, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Scroll, Tab,
-    View, format, line,
+    ActionSpec, Chart, Choice, Context, Detail, Field, FieldKind, FilterHooks, FilterPrompt, InputError, Line,
+    OverviewHooks, Row, RowHooks, Scroll, Tab, View, ViewHooks, format, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -206,6 +206,7 @@ impl View for PipelineView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "pipeline";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview();
 
     fn title(&self, _: &Context<Self>) -> String {
         format!("pipeline \u{25b8} {}", self.name)
@@ -291,10 +292,6 @@ impl View for PipelineView {
         Some(self.handle.snapshot_version())
     }
 
-    fn is_sortable(&self, tab: usize) -> bool {
-        tab == COMPONENTS
-    }
-
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
         self.select_tap(cx);
     }
@@ -318,30 +315,6 @@ impl View for PipelineView {
 
     fn detail_version(&self, _: &Context<Self>) -> Option<u64> {
         Some(self.version + self.handle.snapshot_version())
-    }
-
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
-    }
-
-    fn ignores_filter_order(&self) -> bool {
-        true
-    }
-
-    fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        let filter = Filter::checked(text, &schema(), &qd_kit::now())?;
-        self.filter = (!text.trim().is_empty()).then(|| (text.to_owned(), filter));
-        (self.version, cx.detail.section) = (self.version + 1, EVENTS);
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
-        let events = self.tap.iter().flat_map(|tap| &tap.events);
-        FilterPrompt::complete(text, &schema(), events.map(|event| event.record.clone()))
-    }
-
-    fn filter_help(&self, _: usize) -> &'static str {
-        "filter the events: word, \"a phrase\", /regex/, field:value, -term \u{b7} Tab completes"
     }
 
     fn row_filter(&self, _: &Context<Self>) -> Option<String> {
@@ -371,7 +344,41 @@ impl View for PipelineView {
             ),
         })
     }
+}
 
+impl RowHooks for PipelineView {
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab == COMPONENTS
+    }
+}
+
+impl FilterHooks for PipelineView {
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let filter = Filter::checked(text, &schema(), &qd_kit::now())?;
+        self.filter = (!text.trim().is_empty()).then(|| (text.to_owned(), filter));
+        (self.version, cx.detail.section) = (self.version + 1, EVENTS);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let events = self.tap.iter().flat_map(|tap| &tap.events);
+        FilterPrompt::complete(text, &schema(), events.map(|event| event.record.clone()))
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        "filter the events: word, \"a phrase\", /regex/, field:value, -term \u{b7} Tab completes"
+    }
+}
+
+impl OverviewHooks for PipelineView {
     fn banners(&self) -> Vec<Line> {
         let banner = |error: &String| line(format!("reload failed: {}", error.replace('\n', " ")), Role::TextError);
         self.handle.snapshot().problem.iter().map(banner).collect()

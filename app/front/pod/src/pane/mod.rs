@@ -5,7 +5,10 @@ mod rows;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Record, supervise::PendingReply};
-use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Marks, Row, Tab, View, format, line};
+use qd_kit::{
+    ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Marks, OverviewHooks, Row, Tab, View, ViewHooks,
+    format, line,
+};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode, base_dir,
@@ -144,6 +147,7 @@ impl View for PodView {
     type Item = Arc<PodSnapshot>;
     type Action = Action;
     const KIND: &'static str = "pod";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview();
 
     fn title(&self, _: &Context<Self>) -> String {
         match (&self.manifest, &self.handle.snapshot().node) {
@@ -277,7 +281,9 @@ impl View for PodView {
         let server = snapshot.node.as_ref().map(|node| line(&node.server, Role::TextDim));
         Some(server.unwrap_or_default())
     }
+}
 
+impl OverviewHooks for PodView {
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
         let pods = &self.handle.snapshot().pods;
         let running = pods.iter().filter(|pod| pod.display_status() == "Running").count();

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{Handle, Timestamp};
 use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Refused, Row, RowSource, Tab, View,
-    field, format, line, verbs::SelectedService,
+    ActionSpec, Chart, Choice, Detail, DialogHooks, Edited, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    Refused, Row, RowHooks, RowSource, Tab, TimeHooks, View, ViewHooks, field, format, line, verbs::SelectedService,
 };
 use qd_proxy::{
     CacheCommand, ConnProtocol, RouteView, Snapshot,
@@ -98,6 +98,7 @@ impl View for ProxyView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "proxy";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview().dialog();
 
     fn title(&self, _: &Context) -> String {
         match status::addresses(&self.handle.snapshot()).as_str() {
@@ -120,26 +121,6 @@ impl View for ProxyView {
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         Ok(self.run(action, cx)?)
-    }
-
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
-        Ok(self.run_with_text(action, text.trim(), cx).map_err(String::from)?)
-    }
-
-    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
-        match action {
-            Action::Flow(action) => action.complete(text),
-            _ => Vec::new(),
-        }
-    }
-
-    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context) -> Result<(), String> {
-        match action {
-            Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx)?,
-            Action::Worker(WorkerAction::Edited(route)) => self.handler_edited(route, &edited, cx),
-            _ => {}
-        }
-        Ok(())
     }
 
     fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
@@ -174,10 +155,6 @@ impl View for ProxyView {
         {
             cx.redraw_in(REDRAW_INTERVAL);
         }
-    }
-
-    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context) {
-        self.flows.time_changed(at, cx);
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {
@@ -224,10 +201,6 @@ impl View for ProxyView {
         }
     }
 
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        self.flows.row_source(tab)
-    }
-
     fn selection_changed(&mut self, cx: &mut Context) {
         self.flows.selection_changed(cx);
         self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
@@ -250,6 +223,31 @@ impl View for ProxyView {
         self.flows.detail_version(cx)
     }
 
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        cx.selected()?.filter()
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        match self.store.counts().dropped {
+            0 => self.flows.frame_status("", cx),
+            dropped => self
+                .flows
+                .frame_status(&format!(" {} missed", format::count(dropped)), cx),
+        }
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        Some(self.status_line(cx))
+    }
+}
+
+impl RowHooks for ProxyView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        self.flows.row_source(tab)
+    }
+}
+
+impl FilterHooks for ProxyView {
     fn filter(&self, tab: usize) -> Option<String> {
         self.flows.is_filtered(tab).then(|| self.flows.filter().to_owned())
     }
@@ -272,24 +270,15 @@ impl View for ProxyView {
             _ => FilterPrompt::HELP,
         }
     }
+}
 
-    fn row_filter(&self, cx: &Context) -> Option<String> {
-        cx.selected()?.filter()
+impl TimeHooks for ProxyView {
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context) {
+        self.flows.time_changed(at, cx);
     }
+}
 
-    fn status(&self, cx: &Context) -> String {
-        match self.store.counts().dropped {
-            0 => self.flows.frame_status("", cx),
-            dropped => self
-                .flows
-                .frame_status(&format!(" {} missed", format::count(dropped)), cx),
-        }
-    }
-
-    fn summary(&self, cx: &Context) -> Option<Line> {
-        Some(self.status_line(cx))
-    }
-
+impl OverviewHooks for ProxyView {
     fn metrics(&self, _: &Context) -> Vec<String> {
         self.metrics.headline()
     }
@@ -313,5 +302,27 @@ impl View for ProxyView {
             LIVE | ROUTES | ENDPOINTS => self.metrics.charts(),
             _ => Vec::new(),
         }
+    }
+}
+
+impl DialogHooks for ProxyView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        Ok(self.run_with_text(action, text.trim(), cx).map_err(String::from)?)
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        match action {
+            Action::Flow(action) => action.complete(text),
+            _ => Vec::new(),
+        }
+    }
+
+    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx)?,
+            Action::Worker(WorkerAction::Edited(route)) => self.handler_edited(route, &edited, cx),
+            _ => {}
+        }
+        Ok(())
     }
 }

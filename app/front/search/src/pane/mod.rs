@@ -26,8 +26,8 @@ use qd_core::{
     supervise::{PendingReply, Policy},
 };
 use qd_kit::{
-    ActionSpec, Canvas, Column, Field as FormField, FieldKind, InputError, Line, ResourcePane, Row, Scroll, Tab, View,
-    format, guard::Access,
+    ActionSpec, BodyHooks, Canvas, Column, DialogHooks, Field as FormField, FieldKind, InputError, Line, ResourcePane,
+    Row, Scroll, Tab, View, ViewHooks, format, guard::Access,
 };
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{
@@ -280,6 +280,7 @@ impl View for SearchView {
     type Item = Option<SavedSearch>;
     type Action = SearchAction;
     const KIND: &'static str = "search";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let scope = if self.is_picker {
@@ -404,7 +405,9 @@ impl View for SearchView {
         let replacement = self.replacement.summary(&snapshot.replace);
         replacement.or_else(|| Some(self.search_summary(&snapshot)))
     }
+}
 
+impl DialogHooks for SearchView {
     fn submit(&mut self, action: &SearchAction, text: &str, cx: &mut Context) -> Result<(), InputError> {
         match (action, text.trim()) {
             (SearchAction::ChangeDirectory, "") => return Err("a directory is required".into()),
@@ -426,7 +429,9 @@ impl View for SearchView {
         }
         Ok(())
     }
+}
 
+impl BodyHooks for SearchView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         let snapshot = self.snapshot();
         if let Err(error) = self.draw_below_query(canvas, area, focus, &snapshot) {

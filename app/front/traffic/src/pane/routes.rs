@@ -10,7 +10,7 @@ use qd_core::{
 };
 use qd_diagnosis::Endpoint;
 use qd_kit::{
-    ActionSpec, Canvas, Column, Focus, Line, Row, Tab, TableAreas, View,
+    ActionSpec, Canvas, Column, Focus, Line, OverviewHooks, Row, Tab, TableAreas, View, ViewHooks,
     format::{self, filter_value},
     guard::Access,
     line,
@@ -236,6 +236,7 @@ impl View for RoutesView {
     type Item = String;
     type Action = Action;
     const KIND: &'static str = "traffic";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview();
 
     fn title(&self, _: &Context) -> String {
         format!("traffic ▸ {}", escape_line(&self.name))
@@ -292,35 +293,6 @@ impl View for RoutesView {
         }
     }
 
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        if cx.is_detail_open() {
-            return None;
-        }
-        let spare = area.h.saturating_sub(cx.table_height().max(3) + 1);
-        let charts = match self.shown.as_ref().zip(self.updated_at) {
-            Some((shown, at)) if spare >= CHART_HEIGHTS.0 => super::view::charts(&shown.status, at),
-            _ => Vec::new(),
-        };
-        let height = if charts.is_empty() {
-            0
-        } else {
-            spare.min(CHART_HEIGHTS.1)
-        };
-        let table = Rect {
-            h: area.h - height,
-            ..area
-        };
-        let width = area.w / u16::try_from(charts.len()).unwrap_or(1).max(1);
-        for (index, chart) in (0..).zip(&charts) {
-            let left = area.x + index * width + 1;
-            chart.draw(
-                canvas,
-                Rect::new(left, area.y + table.h, width.saturating_sub(2), height),
-            );
-        }
-        Some(TableAreas::new(table, Rect::default()))
-    }
-
     fn selected_service(&self, _: &Context) -> Option<SelectedService> {
         Some(SelectedService::new(ServiceRef::Local(self.name.clone())))
     }
@@ -372,6 +344,37 @@ impl View for RoutesView {
             _ => (format!("from {}", status.logs.join(", ")), Role::TextDim),
         };
         Some(line(escape_line(&text), role))
+    }
+}
+
+impl OverviewHooks for RoutesView {
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        if cx.is_detail_open() {
+            return None;
+        }
+        let spare = area.h.saturating_sub(cx.table_height().max(3) + 1);
+        let charts = match self.shown.as_ref().zip(self.updated_at) {
+            Some((shown, at)) if spare >= CHART_HEIGHTS.0 => super::view::charts(&shown.status, at),
+            _ => Vec::new(),
+        };
+        let height = if charts.is_empty() {
+            0
+        } else {
+            spare.min(CHART_HEIGHTS.1)
+        };
+        let table = Rect {
+            h: area.h - height,
+            ..area
+        };
+        let width = area.w / u16::try_from(charts.len()).unwrap_or(1).max(1);
+        for (index, chart) in (0..).zip(&charts) {
+            let left = area.x + index * width + 1;
+            chart.draw(
+                canvas,
+                Rect::new(left, area.y + table.h, width.saturating_sub(2), height),
+            );
+        }
+        Some(TableAreas::new(table, Rect::default()))
     }
 }
 

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use qd_flows::{FlowBrowser, LIVE, selected_flow};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Detail, FilterPrompt, Form, InputError, Line, Row, RowSource, Tab, Unit, View,
+    ActionSpec, Chart, Choice, Detail, DialogHooks, FilterHooks, FilterPrompt, Form, InputError, Line, OverviewHooks,
+    Row, RowHooks, RowSource, Tab, Unit, View, ViewHooks,
     format::{filter_value, grouped, plural},
     guard::Access,
     line,
@@ -120,6 +121,7 @@ impl View for TrafficView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "traffic";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview().dialog();
 
     fn title(&self, _: &Context) -> String {
         match &self.open {
@@ -228,10 +230,6 @@ impl View for TrafficView {
         Some(self.version)
     }
 
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        self.flows()?.row_source(tab)
-    }
-
     fn selection_changed(&mut self, cx: &mut Context) {
         if let Some(open) = &mut self.open {
             open.browsers[usize::from(open.shows_calls)].selection_changed(cx);
@@ -288,29 +286,6 @@ impl View for TrafficView {
         self.flows()?.detail_version(cx)
     }
 
-    fn filter(&self, tab: usize) -> Option<String> {
-        Some(self.flows().filter(|flows| flows.is_filtered(tab))?.filter().to_owned())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        self.flows_mut().ok_or("no service is open")?.set_filter(text)
-    }
-
-    fn ignores_filter_order(&self) -> bool {
-        true
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        self.flows()
-            .map(|flows| flows.complete_filter(text))
-            .unwrap_or_default()
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        self.filter(tab)
-            .map_or(FilterPrompt::HELP, |_| FlowBrowser::FILTER_HELP)
-    }
-
     fn row_filter(&self, cx: &Context) -> Option<String> {
         let shape = match cx.selected()? {
             Item::Service(key) | Item::Cluster(key) => {
@@ -335,7 +310,40 @@ impl View for TrafficView {
     fn summary(&self, cx: &Context) -> Option<Line> {
         Some(line(escape_line(&self.summary_text(cx)), Role::TextDim))
     }
+}
 
+impl RowHooks for TrafficView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        self.flows()?.row_source(tab)
+    }
+}
+
+impl FilterHooks for TrafficView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        Some(self.flows().filter(|flows| flows.is_filtered(tab))?.filter().to_owned())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        self.flows_mut().ok_or("no service is open")?.set_filter(text)
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        self.flows()
+            .map(|flows| flows.complete_filter(text))
+            .unwrap_or_default()
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        self.filter(tab)
+            .map_or(FilterPrompt::HELP, |_| FlowBrowser::FILTER_HELP)
+    }
+}
+
+impl OverviewHooks for TrafficView {
     fn metrics(&self, _: &Context) -> Vec<String> {
         let Some(metrics) = self.opened().and_then(|it| it.metrics.as_ref()) else {
             return Vec::new();
@@ -390,7 +398,9 @@ impl View for TrafficView {
             .map(|service| charts(service, self.status.time))
             .unwrap_or_default()
     }
+}
 
+impl DialogHooks for TrafficView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
         match (action, self.flows_mut()) {
             (Action::Flow(action), Some(flows)) => Ok(flows.submit(action, text.trim(), cx).map_err(String::from)?),

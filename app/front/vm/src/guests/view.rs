@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use qd_core::filter::FieldType::{self, Bytes, Keyword, Number, Text};
 use qd_kit::{
-    ActionSpec, Canvas, Column, Detail, Form, Line, Row, Tab, TableAreas, View, field, format,
+    ActionSpec, Canvas, Column, Detail, DialogHooks, Form, Line, OverviewHooks, Row, Tab, TableAreas, View, ViewHooks,
+    field, format,
     guard::Access,
     indent, line, row_at,
     service::ServiceRef,
@@ -141,6 +142,7 @@ impl View for GuestsView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "guests";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview().dialog();
 
     fn title(&self, _: &Context) -> String {
         if let Some(tail) = &self.tail {
@@ -291,6 +293,29 @@ impl View for GuestsView {
         Some(detail)
     }
 
+    fn summary(&self, _: &Context) -> Option<Line> {
+        if self.tail.is_some() && self.scanned_at.is_some() {
+            return None;
+        }
+        let mut counts = std::collections::BTreeMap::new();
+        self.guests
+            .iter()
+            .for_each(|it| *counts.entry(it.status()).or_insert(0) += 1);
+        let counts = Vec::from_iter(counts.iter().map(|(status, count)| format!("{count} {status}")));
+        let text = match self.scanned_at {
+            None => "Scanning this machine\u{2026}".to_owned(),
+            Some(_) if self.guests.is_empty() => "No QEMU, libvirt or Firecracker guest was found.".to_owned(),
+            Some(_) => format!(
+                "{}: {}",
+                format::plural(self.guests.len() as u64, "guest"),
+                counts.join(", ")
+            ),
+        };
+        Some(line(text, Role::TextDim))
+    }
+}
+
+impl OverviewHooks for GuestsView {
     fn draw_around_table(&self, canvas: &mut Canvas<'_>, mut area: Rect, cx: &Context) -> Option<TableAreas> {
         if cx.is_detail_open() {
             return None;
@@ -345,28 +370,9 @@ impl View for GuestsView {
         };
         Vec::from_iter((self.is_restricted && self.tail.is_none()).then(hidden))
     }
+}
 
-    fn summary(&self, _: &Context) -> Option<Line> {
-        if self.tail.is_some() && self.scanned_at.is_some() {
-            return None;
-        }
-        let mut counts = std::collections::BTreeMap::new();
-        self.guests
-            .iter()
-            .for_each(|it| *counts.entry(it.status()).or_insert(0) += 1);
-        let counts = Vec::from_iter(counts.iter().map(|(status, count)| format!("{count} {status}")));
-        let text = match self.scanned_at {
-            None => "Scanning this machine\u{2026}".to_owned(),
-            Some(_) if self.guests.is_empty() => "No QEMU, libvirt or Firecracker guest was found.".to_owned(),
-            Some(_) => format!(
-                "{}: {}",
-                format::plural(self.guests.len() as u64, "guest"),
-                counts.join(", ")
-            ),
-        };
-        Some(line(text, Role::TextDim))
-    }
-
+impl DialogHooks for GuestsView {
     fn submit_form(&mut self, action: &Action, form: &Form, cx: &mut Context) -> Result<(), String> {
         if let Action::SubmitChange(kind, guest) = action {
             return actions::ask(kind.parse(form)?, guest.clone(), cx);

@@ -2,7 +2,8 @@
 
 use qd_core::{Bytes, Handle, filter::FieldType};
 use qd_kit::{
-    ActionSpec, Canvas, Column, Cursor, Detail, Focus, Form, Row, Scroll, Tab, View, field, format, line,
+    ActionSpec, BodyHooks, Canvas, Column, Cursor, Detail, DialogHooks, Focus, Form, Row, RowHooks, Scroll, Tab, View,
+    ViewHooks, field, format, line,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_mux::Mode;
@@ -102,6 +103,7 @@ impl View for VmView {
     type Item = String;
     type Action = Action;
     const KIND: &'static str = "vm";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let label = self.emulation(&self.current).map_or("", |_| " (emulated)");
@@ -165,10 +167,6 @@ impl View for VmView {
         self.status.snapshots.iter().map(snapshot_row).collect()
     }
 
-    fn is_sortable(&self, tab: usize) -> bool {
-        tab == MACHINES
-    }
-
     fn empty_text(&self, tab: usize) -> String {
         match tab {
             SNAPSHOTS if self.emulation(&self.current).is_some() => NO_SNAPSHOTS.to_owned(),
@@ -201,7 +199,15 @@ impl View for VmView {
     fn summary(&self, _: &Context) -> Option<qd_kit::Line> {
         None
     }
+}
 
+impl RowHooks for VmView {
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab == MACHINES
+    }
+}
+
+impl DialogHooks for VmView {
     fn submit_form(&mut self, action: &Action, form: &Form, _: &mut Context) -> Result<(), String> {
         let Action::Save(replaced) = action else { return Ok(()) };
         let (spec, config) = form::parse(form, &self.base_dir)?;
@@ -214,7 +220,9 @@ impl View for VmView {
         let replaced = replaced.clone();
         Ok(self.launch(LaunchRequest { spec, config, replaced })?)
     }
+}
 
+impl BodyHooks for VmView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         if self.console().is_some()
             && std::mem::take(&mut self.starts_when_shown)

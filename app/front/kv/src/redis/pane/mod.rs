@@ -10,8 +10,8 @@ mod repair;
 use std::{path::PathBuf, sync::Arc};
 
 use qd_kit::{
-    ActionSpec, Canvas, Context, Detail, Field, FieldKind, Form, InputError, Line, Row, Tab, TableAreas, View, field,
-    format, guard::Access, line, verbs::SelectedService,
+    ActionSpec, Canvas, Context, Detail, DialogHooks, Field, FieldKind, Form, InputError, Line, OverviewHooks, Row,
+    Tab, TableAreas, View, ViewHooks, field, format, guard::Access, line, verbs::SelectedService,
 };
 use qd_kv_redis::{
     Activity, Address, Config, Content, EARLIER_ERRORS_RULE, Entry, Error, Report, Status, prefix_pattern,
@@ -276,6 +276,7 @@ impl View for RedisView {
     type Item = Value;
     type Action = Action;
     const KIND: &'static str = "kv";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview().dialog();
 
     fn title(&self, cx: &Context<Self>) -> String {
         let title = format!("kv \u{25b8} {PROGRAM} {}", self.status.seed);
@@ -300,19 +301,6 @@ impl View for RedisView {
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
         self.run_action(action, cx).map_err(|error| error.to_string())
-    }
-
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        let Action::Prompt(input) = action else { return Ok(()) };
-        self.submit_input(input.clone(), text, cx)
-            .map_err(|error| error.to_string().into())
-    }
-
-    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
-        let mut config = self.attachment.client.config().clone();
-        let value = |name: &str| form.value(name).filter(|text| !text.is_empty()).map(str::to_owned);
-        config.tls = Some(super::tls_config(&value, &self.base_dir));
-        self.reconnect(config).map_err(|error| error.to_string())
     }
 
     fn update(&mut self, cx: &mut Context<Self>) {
@@ -454,7 +442,9 @@ impl View for RedisView {
         );
         Some(line(parts.join(" \u{b7} "), role))
     }
+}
 
+impl OverviewHooks for RedisView {
     fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
         if cx.tab() == NODES && !cx.is_detail_open() && self.hides_nodes(cx) {
             let has_keys = self.status.nodes.iter().any(|node| node.keys.is_some());
@@ -491,5 +481,20 @@ impl View for RedisView {
                 &[],
             )
         })
+    }
+}
+
+impl DialogHooks for RedisView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let Action::Prompt(input) = action else { return Ok(()) };
+        self.submit_input(input.clone(), text, cx)
+            .map_err(|error| error.to_string().into())
+    }
+
+    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
+        let mut config = self.attachment.client.config().clone();
+        let value = |name: &str| form.value(name).filter(|text| !text.is_empty()).map(str::to_owned);
+        config.tls = Some(super::tls_config(&value, &self.base_dir));
+        self.reconnect(config).map_err(|error| error.to_string())
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use qd_core::{Filter, Handle, Record};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Context, Detail, FilterPrompt, InputError, Line, RowSource, Tab, Unit, View, format,
-    guard::Access, line,
+    ActionSpec, Chart, Choice, Context, Detail, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks, RowHooks,
+    RowSource, Tab, Unit, View, ViewHooks, format, guard::Access, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
@@ -115,6 +115,7 @@ impl View for EventView {
     type Item = Record;
     type Action = Action;
     const KIND: &'static str = "probe";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview();
 
     fn title(&self, _: &Context<Self>) -> String {
         self.child.title(self.rows.kind.name)
@@ -164,10 +165,6 @@ impl View for EventView {
         }
     }
 
-    fn row_source(&self, _: usize) -> Option<&dyn RowSource<Record>> {
-        Some(&self.rows)
-    }
-
     fn empty_text(&self, _: usize) -> String {
         if self.total > 0 {
             return no_match_text(self.total);
@@ -177,30 +174,6 @@ impl View for EventView {
 
     fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
         Some(rows::detail(self.rows.kind, cx.selected()?, width))
-    }
-
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.filter.clone())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
-        let filter = Filter::checked(text, &self.rows.kind.schema(), &qd_kit::now())?;
-        if !filter.warnings().is_empty() {
-            return Err(filter.warnings().to_vec().into());
-        }
-        if !filter.sort().is_empty() || filter.limit().is_some() {
-            return Err("sort: and limit: are unsupported here: events stay in their order".into());
-        }
-        let mut store = self.store.lock();
-        store.set_filter(filter);
-        self.rows.events.clone_from(store.shown());
-        (self.total, self.filter) = (store.total, text.trim().to_owned());
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
-        let records = self.rows.events.iter().rev().map(|event| event.record.clone());
-        FilterPrompt::complete(text, &self.rows.kind.schema(), records)
     }
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
@@ -240,7 +213,41 @@ impl View for EventView {
         let role = if state.lost > 0 { Role::TextWarn } else { Role::TextDim };
         state.target.is_some().then(|| line(text, role))
     }
+}
 
+impl RowHooks for EventView {
+    fn row_source(&self, _: usize) -> Option<&dyn RowSource<Record>> {
+        Some(&self.rows)
+    }
+}
+
+impl FilterHooks for EventView {
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        let filter = Filter::checked(text, &self.rows.kind.schema(), &qd_kit::now())?;
+        if !filter.warnings().is_empty() {
+            return Err(filter.warnings().to_vec().into());
+        }
+        if !filter.sort().is_empty() || filter.limit().is_some() {
+            return Err("sort: and limit: are unsupported here: events stay in their order".into());
+        }
+        let mut store = self.store.lock();
+        store.set_filter(filter);
+        self.rows.events.clone_from(store.shown());
+        (self.total, self.filter) = (store.total, text.trim().to_owned());
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let records = self.rows.events.iter().rev().map(|event| event.record.clone());
+        FilterPrompt::complete(text, &self.rows.kind.schema(), records)
+    }
+}
+
+impl OverviewHooks for EventView {
     fn banners(&self) -> Vec<Line> {
         self.child.banners(self.total > 0)
     }

@@ -8,7 +8,8 @@ use std::{sync::Arc, time::Duration};
 use qd_core::{Handle, Record, Timestamp, Value};
 use qd_flows::{FlowAction, FlowBrowser, FlowItem, FlowView, RowFormat, rates, selected_flow, summary_line};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
+    ActionSpec, Chart, Choice, Context, Detail, DialogHooks, FilterHooks, InputError, Line, OverviewHooks, Row,
+    RowHooks, RowSource, Tab, TimeHooks, Unit, View, ViewHooks,
     format::{count, filter_value, plural},
     guard::Access,
     line,
@@ -123,6 +124,7 @@ impl View for HttpView {
     type Item = FlowItem;
     type Action = Action;
     const KIND: &'static str = "probe";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview().dialog();
 
     fn title(&self, _: &Context<Self>) -> String {
         self.child.title("http")
@@ -177,30 +179,12 @@ impl View for HttpView {
         Ok(())
     }
 
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        match action {
-            Action::Flow(action) => Ok(self.flows.submit(action, text.trim(), cx).map_err(String::from)?),
-            Action::Child(_) | Action::CopyStatement => Ok(()),
-        }
-    }
-
-    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
-        match action {
-            Action::Flow(action) => action.complete(text),
-            Action::Child(_) | Action::CopyStatement => Vec::new(),
-        }
-    }
-
     fn update(&mut self, cx: &mut Context<Self>) {
         self.flows.update(cx);
         self.flows.fit_columns(&mut self.tabs, false, cx);
         if self.is_attached() && self.stats().pending > 0 || self.feed.requests.series.is_active(RATE_SECONDS) {
             cx.redraw_in(REDRAW_INTERVAL);
         }
-    }
-
-    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
-        self.flows.time_changed(at, cx);
     }
 
     fn back(&mut self, cx: &mut Context<Self>) -> bool {
@@ -213,10 +197,6 @@ impl View for HttpView {
 
     fn rows_version(&self, _: usize) -> Option<u64> {
         Some(self.flows.paths_version())
-    }
-
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<FlowItem>> {
-        self.flows.row_source(tab)
     }
 
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
@@ -251,26 +231,6 @@ impl View for HttpView {
 
     fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
         self.flows.detail_version(cx)
-    }
-
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.flows.filter().to_owned())
-    }
-
-    fn ignores_filter_order(&self) -> bool {
-        true
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
-        self.flows.set_filter(text)
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
-        self.flows.complete_filter(text)
-    }
-
-    fn filter_help(&self, _: usize) -> &'static str {
-        FlowBrowser::FILTER_HELP
     }
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
@@ -312,7 +272,43 @@ impl View for HttpView {
         ];
         Some(summary_line(text, &counts, stats.lost_requests > 0))
     }
+}
 
+impl RowHooks for HttpView {
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<FlowItem>> {
+        self.flows.row_source(tab)
+    }
+}
+
+impl FilterHooks for HttpView {
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.flows.filter().to_owned())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        self.flows.set_filter(text)
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        self.flows.complete_filter(text)
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        FlowBrowser::FILTER_HELP
+    }
+}
+
+impl TimeHooks for HttpView {
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        self.flows.time_changed(at, cx);
+    }
+}
+
+impl OverviewHooks for HttpView {
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
         if !self.is_attached() {
             return Vec::new();
@@ -364,6 +360,22 @@ impl View for HttpView {
             Chart::new("slowest", Unit::Seconds, Role::TextWarn, &self.feed.latency),
             Chart::new(errors, Unit::Number, Role::Http5xx, &self.feed.errors.series),
         ]
+    }
+}
+
+impl DialogHooks for HttpView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        match action {
+            Action::Flow(action) => Ok(self.flows.submit(action, text.trim(), cx).map_err(String::from)?),
+            Action::Child(_) | Action::CopyStatement => Ok(()),
+        }
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        match action {
+            Action::Flow(action) => action.complete(text),
+            Action::Child(_) | Action::CopyStatement => Vec::new(),
+        }
     }
 }
 

@@ -10,8 +10,8 @@ use std::{path::PathBuf, sync::Arc};
 
 use qd_core::{Handle, Wake};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Context, Cursor, Detail, FilterPrompt, Focus, InputError, Line, Prompt, Row, Scroll,
-    Tab, View, format, guard::Access, indent, line,
+    ActionSpec, BodyHooks, Canvas, Choice, Context, Cursor, Detail, DialogHooks, FilterHooks, FilterPrompt, Focus,
+    InputError, Line, OverviewHooks, Prompt, Row, Scroll, Tab, View, ViewHooks, format, guard::Access, indent, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, Refused, RootViewHooks, SessionHooks, SessionLinks, base_dir, option};
@@ -203,6 +203,7 @@ impl View for ProfileView {
     type Item = usize;
     type Action = Action;
     const KIND: &'static str = "probe";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.filter().overview().dialog().body();
 
     fn title(&self, _: &Context<Self>) -> String {
         match &self.origin {
@@ -372,29 +373,6 @@ impl View for ProfileView {
         (cx.tab() != GRAPH).then_some(self.version)
     }
 
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.search.text.clone())
-    }
-
-    fn ignores_filter_order(&self) -> bool {
-        true
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
-        (self.search, self.version) = (Search::new(text, self.tree())?, self.version + 1);
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
-        let names = self.tree().functions().iter().skip(1);
-        let frames = names.map(|function| FrameFields(&function.name));
-        FilterPrompt::complete(text, &search::schema(), frames)
-    }
-
-    fn filter_help(&self, _: usize) -> &'static str {
-        "match functions: word, \"a phrase\", /regex/, kind:kernel, -term \u{b7} Tab completes"
-    }
-
     fn status(&self, _: &Context<Self>) -> String {
         let filter = self.search.is_active().then(|| format!("[{}]", self.search.text));
         let phase = match self.child() {
@@ -429,7 +407,34 @@ impl View for ProfileView {
             .flat_map(|part| [(" \u{b7} ".to_owned(), Role::TextDim), part]);
         Some(separated.skip(1).collect())
     }
+}
 
+impl FilterHooks for ProfileView {
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.search.text.clone())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        (self.search, self.version) = (Search::new(text, self.tree())?, self.version + 1);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let names = self.tree().functions().iter().skip(1);
+        let frames = names.map(|function| FrameFields(&function.name));
+        FilterPrompt::complete(text, &search::schema(), frames)
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        "match functions: word, \"a phrase\", /regex/, kind:kernel, -term \u{b7} Tab completes"
+    }
+}
+
+impl OverviewHooks for ProfileView {
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
         let profile = &self.shown.profile;
         let Some(frequency) = profile.frequency.filter(|_| profile.elapsed_ms > 0) else {
@@ -456,7 +461,9 @@ impl View for ProfileView {
         banners.extend(warnings.into_iter().map(|text| line(text, Role::TextWarn)));
         banners
     }
+}
 
+impl DialogHooks for ProfileView {
     fn submit(&mut self, _: &Action, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         if text.trim().is_empty() {
             return Err("enter a file name".into());
@@ -469,7 +476,9 @@ impl View for ProfileView {
     fn complete(&self, _: &Action, text: &str) -> Vec<Choice> {
         Choice::paths(text, &self.directory)
     }
+}
 
+impl BodyHooks for ProfileView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, _: Focus, _: &mut Context<Self>) -> Cursor {
         if self.tree().samples() == 0 {
             canvas.paragraph(indent(area, 1), &self.waiting_text(), Role::TextDim);
