@@ -18,7 +18,9 @@ use std::{
 use qd_mux::{Action, Arrange, Effect, Model, PaneId, PaneSpec, TabId};
 use qd_pane::companions::Companions;
 
-use crate::{clients::Clients, panes::Panes, settings::Settings};
+use crate::{
+    clients::Clients, event_loop::Timeout, invocation::ActionOutput, panes::Panes, root::RootView, settings::Settings,
+};
 use tab::FollowedTab;
 pub(crate) use title::draw_folded;
 
@@ -86,6 +88,46 @@ impl FollowedTabs {
     /// Returns whether a tab follows this pane.
     pub(crate) fn is_leader(&self, pane: PaneId) -> bool {
         self.0.values().any(|tab| tab.leader == pane)
+    }
+
+    /// Gives each tab that is shown the companions that its leader wants. Returns the effects of the changes.
+    pub(crate) fn follow_leaders(
+        &mut self,
+        model: &mut Model,
+        usage: &SessionUsage<'_>,
+        root: &mut RootView,
+        timeout: &mut Timeout,
+    ) -> Vec<Effect> {
+        let (panes, clients) = (usage.panes, usage.clients);
+        let mut effects = self.release(model, usage);
+        let mut leaders = panes.leaders();
+        leaders.retain(|(pane, _)| clients.shows(*pane, model));
+        let mut updates = Vec::new();
+        if !leaders.is_empty() {
+            clients.for_each_tab(model, |model, tab| {
+                updates.extend(self.follow(tab, &leaders, model, usage, usage.now));
+            });
+        }
+        for update in updates {
+            timeout.limit_to(update.due);
+            for effect in update.effects {
+                // The names of the tab and its panes come from the leader's data.
+                let mut named = ActionOutput::default();
+                match &effect {
+                    Effect::Spawn { pane, .. } => named.created_pane = Some(*pane),
+                    Effect::TabChanged => named.created_tab = Some(update.tab),
+                    _ => {}
+                }
+                root.inherit(update.leader, &named, model, panes);
+                effects.push(effect);
+            }
+        }
+        if !effects.is_empty() {
+            // Sizes change once, after all panes have been opened and closed.
+            effects.retain(|effect| *effect != Effect::Relayout);
+            effects.push(Effect::Relayout);
+        }
+        effects
     }
 
     /// Makes a tab follow the first of `leaders` that is in it. The model must have that tab's size.

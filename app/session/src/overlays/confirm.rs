@@ -7,6 +7,7 @@ use qd_ui::{Confirm, ConfirmKind};
 
 use crate::{
     chrome::{OpenOverlay, Purpose, tab_label},
+    error::Result,
     invocation::pane_of,
     panes::{Panes, Slot, runs_program, take_detected_tabs},
     process::job,
@@ -189,4 +190,18 @@ pub(crate) fn ended_panes(invocation: &Invocation, settings: &Settings, model: &
         _ => None,
     };
     effects.into_iter().flatten().filter_map(closed).collect()
+}
+
+/// Fails if a confirmed action would now end a pane that its question did not cover.
+pub(crate) fn check_ends_only(
+    invocation: &Invocation,
+    shown: &[PaneId],
+    settings: &Settings,
+    model: &Model,
+) -> Result<()> {
+    let ended = ended_panes(invocation, settings, model);
+    if ended.iter().all(|pane| shown.contains(pane)) {
+        return Ok(());
+    }
+    Err("cancelled: the panes changed while the question was open".into())
 }

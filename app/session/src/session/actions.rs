@@ -9,7 +9,7 @@ use qd_proto::{ActionReply, ActionRequest, CallerEnvironment, CreateMode};
 use qd_tty::{InputEvent, Key, KeyEvent, Mods};
 use serde_json::json;
 
-use super::{Session, scripts::ScriptRequest};
+use super::Session;
 use crate::{
     chrome::Level,
     clients::Client,
@@ -19,7 +19,9 @@ use crate::{
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
     panes::{EXIT_NOT_STARTED, OutputPipe, has_redacted_command, is_gone},
-    persist, record, replay, status,
+    persist, quit, record, replay,
+    scripts::ScriptRequest,
+    services, status,
 };
 
 impl Session {
@@ -34,7 +36,8 @@ impl Session {
 
     /// Runs an action, or asks for confirmation if it would lose something. Returns false if it failed.
     pub(super) fn run_invocation(&mut self, client: u32, invocation: &Invocation) -> bool {
-        if self.confirm_tool_exit(&invocation.action) {
+        if let Some(question) = quit::confirm_exit(&invocation.action, &self.model, &self.panes, &self.settings) {
+            self.chrome.open(question);
             return true;
         }
         let mut invocation = invocation.clone();
@@ -94,7 +97,9 @@ impl Session {
         if let [first, service, socket] = &*request.words
             && first == qd_pane::service::CONNECT_REQUEST
         {
-            self.connect_service(client, service, socket.clone());
+            let task = services::connect(service, socket.clone(), self.settings.fronts());
+            self.event_loop.set_task(task);
+            self.finish_action(Some(client));
             return None;
         }
         if let [first, event, body, fields @ ..] = &*request.words
@@ -145,8 +150,11 @@ impl Session {
             invocation: i,
             caller,
         };
-        if self.reaches_user_pane(&request) {
-            return self.hold_request(request);
+        let (model, settings) = (&self.model, &self.settings);
+        if self.scripts.reaches_user_pane(&request, model, settings) {
+            return self
+                .scripts
+                .hold(request, model, &self.clients, settings, &mut self.chrome);
         }
         self.execute_request(request)
     }
@@ -178,7 +186,8 @@ impl Session {
         }
         let created = result.as_ref().ok().and_then(|done| done.created_pane);
         if let Some(pane) = created {
-            self.note_caller(pane, request.from_pane.map(PaneId));
+            let caller = request.from_pane.map(PaneId);
+            self.origins.note_caller(pane, caller, &mut self.model, &self.panes);
         }
         let has_ended_root_view = result.is_ok() && Extension::from_action(&i.action) == Some(Extension::EndRootView);
         let mut reply = invocation::reply_to(&request, &i.action, result);

@@ -9,7 +9,7 @@ use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, Mods, MouseEvent, MouseKind};
 use serde_json::json;
 use tracing::debug;
 
-use super::{Session, quit::is_quit_key};
+use super::Session;
 use crate::{
     builtin::Timeline,
     chrome::{Level, MouseCommand, relative_to},
@@ -17,6 +17,7 @@ use crate::{
     invocation::{on_pane, reply},
     overlays::{closes_on_leader, confirm, pickers},
     panes::Slot,
+    quit::{Destination, is_quit_key},
     record::TimeKey,
     root, status,
     temporary::VIEW_VARIABLE,
@@ -209,7 +210,7 @@ impl Session {
     fn attach(&mut self, id: u32, mut attach: Attach) {
         attach.mode = crate::guard::attach_mode(&attach);
         if attach.env.iter().any(|(name, _)| name == VIEW_VARIABLE) {
-            self.outside_views.claim(id);
+            self.origins.claim(id);
         }
         for other in self.clients.ids(|client| attach.exclusive && client.is_attached()) {
             self.detach_client(other, "another client took the session over");
@@ -486,6 +487,57 @@ impl Session {
             (None, key) => self
                 .chrome
                 .toast(Level::Info, format!("{key} ({}): not here", verb.name)),
+        }
+    }
+
+    fn quit_destination(&self, client: u32, id: PaneId) -> Option<Destination> {
+        let (model, panes) = (&self.model, &self.panes);
+        self.origins
+            .destination(client, id, model, panes, &self.followed, &self.settings)
+    }
+
+    /// Returns the label of `q` in the bar, if it leaves the focused pane.
+    pub(super) fn quit_label(&self, client: u32) -> Option<&'static str> {
+        let has_keys = matches!(self.model.mode(), Mode::Raw | Mode::Nav | Mode::Lock) && !self.chrome.has_overlay();
+        let id = self.model.focused().filter(|id| has_keys && !self.is_rewound(*id))?;
+        self.quit_destination(client, id)?
+            .label(id, &self.panes, &self.settings)
+    }
+
+    /// Handles a key that a view has not used. Returns whether it was one that leaves the view.
+    fn quit_key(&mut self, client: u32, id: PaneId, key: &KeyEvent) -> bool {
+        let Some(destination) = self.quit_destination(client, id).filter(|_| is_quit_key(key)) else {
+            return false;
+        };
+        let is_tool = self.settings.tool().is_some();
+        match destination {
+            Destination::Exit => self.run_actions(client, &[Action::Detach]),
+            _ if is_tool && key.mods.contains(Mods::CTRL) => self.run_actions(client, &[Action::Detach]),
+            Destination::Leader(leader) => self.run_actions(client, &[Action::FocusPane(leader)]),
+            Destination::OtherTab => self.close_if_idle(client, id),
+            Destination::Outside => {
+                self.close_if_idle(client, id);
+                self.origins.release(client);
+                self.detach_client(client, "detached");
+            }
+            Destination::Caller(pane) | Destination::Opener(pane) => {
+                self.close_if_idle(client, id);
+                if self.model.pane(pane).is_some() && self.model.focused() != Some(pane) {
+                    // Fails if another pane covers it, in which case the focus stays where the model has put it.
+                    let _covered = self.perform(Some(client), Action::FocusPane(pane).into());
+                }
+            }
+        }
+        true
+    }
+
+    fn close_if_idle(&mut self, client: u32, id: PaneId) {
+        if let Some(work) = self.panes.work_in(id, &self.model, &self.settings) {
+            self.chrome.toast(Level::Info, format!("{work} keeps running"));
+        } else if self.panes.count(&self.model) > 1 {
+            self.run_confirmed(client, &on_pane(id, Action::ClosePane));
+        } else {
+            self.chrome.toast(Level::Info, "this is the session's last pane");
         }
     }
 

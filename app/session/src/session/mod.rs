@@ -8,10 +8,6 @@ mod input;
 mod overlays;
 mod panes;
 mod plugins;
-mod quit;
-mod scripts;
-mod services;
-mod space;
 
 use std::{
     collections::BTreeMap,
@@ -32,17 +28,20 @@ use tracing::{debug, info};
 use crate::{
     chrome::{Chrome, Level},
     clients::{Boost, Client, Clients},
-    companions::FollowedTabs,
+    companions::{FollowedTabs, SessionUsage},
     error::Result,
     event_loop::{EventLoop, Interest, Ready, RunState, Signal, Timeout, Token},
     panes::{OutputPipe, PANE_TURN, Panes, Slot},
     persist::{self, HolderResources, Persistence, Predecessor, SavedSlot, SavedState},
     plugins::Plugins,
     process::SessionLog,
+    quit::{self, ViewOrigins},
     record::Records,
     render::{self, Bars, Renderer},
     root::RootView,
+    scripts::ScriptGuard,
     settings::{Options, Settings},
+    space::SpaceState,
     status,
     temporary::TemporarySession,
     upgrade::{self, Upgrade},
@@ -77,9 +76,9 @@ struct Session {
     records: Records,
     plugins: Plugins,
     root: RootView,
-    scripts: scripts::ScriptGuard,
-    outside_views: quit::OutsideViews,
-    space: space::SpaceState,
+    scripts: ScriptGuard,
+    origins: ViewOrigins,
+    space: SpaceState,
     followed: FollowedTabs,
     persist: Persistence,
     upgrade: Upgrade,
@@ -132,7 +131,7 @@ pub fn serve_temporary(
     crate::process::heap::configure();
     qd_root::offer();
     let mut session = Session::new(fronts, options, claim, None, Some(kind))?;
-    let error = session.tool_error();
+    let error = quit::tool_error(&session.panes, &session.settings);
     if let Some(error) = &error {
         session.event_loop.end(error);
     }
@@ -175,10 +174,10 @@ impl Session {
             renderer: Renderer::default(),
             plugins: Plugins::default(),
             root: RootView::default(),
-            space: space::SpaceState::default(),
+            space: SpaceState::default(),
             followed: FollowedTabs::default(),
-            scripts: scripts::ScriptGuard::default(),
-            outside_views: quit::OutsideViews::default(),
+            scripts: ScriptGuard::default(),
+            origins: ViewOrigins::default(),
             model,
             settings,
             panes,
@@ -397,14 +396,20 @@ impl Session {
         let mut timeout = Timeout::default();
         self.tick(&mut timeout);
         self.start_deferred();
-        self.refuse_held_requests();
-        self.end_with_first_shell();
+        self.scripts.refuse_unanswered(&mut self.clients);
+        if quit::has_first_shell_exited(&self.model, &self.settings) {
+            self.event_loop.end("its shell has exited");
+        }
         while let Some(finish) = self.event_loop.next_completion() {
             finish(self);
         }
         let now = Instant::now();
         timeout.limit_to(self.end_unattended_root_view(now));
-        self.share_space(now);
+        if !self.chrome.mouse().is_dragging()
+            && let Some(changed) = self.space.share(now, &mut self.model, &mut self.panes, &self.clients)
+        {
+            self.relayout(|tab| tab == changed);
+        }
         timeout.limit_to(self.follow_time(now));
         let (settings, chrome) = (&self.settings, &mut self.chrome);
         timeout.limit_to(self.records.evaluate_rules(now, &mut self.clients, settings, chrome));
@@ -439,6 +444,26 @@ impl Session {
         }
         timeout.limit_to(self.panes.due(&self.settings));
         timeout
+    }
+
+    /// Opens, replaces and closes the panes that follow a leader.
+    fn follow_leaders(&mut self, timeout: &mut Timeout) {
+        if self.settings.is_replay() || !self.event_loop.is_running() {
+            return;
+        }
+        let usage = SessionUsage {
+            panes: &self.panes,
+            clients: &self.clients,
+            settings: &self.settings,
+            now: Instant::now(),
+        };
+        let effects = self
+            .followed
+            .follow_leaders(&mut self.model, &usage, &mut self.root, timeout);
+        if !effects.is_empty() {
+            self.run_effects(effects);
+            timeout.limit(Duration::ZERO);
+        }
     }
 
     /// Runs the timers of the panes and the configuration.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
-use qd_mux::{Action, ConsoleOp, PaneId, PaneSpec};
+use qd_mux::{Action, BundleScreens, ConsoleOp, Model, PaneId, PaneSpec, SessionOp};
 use qd_recorder::Query;
 use qd_tty::InputEvent;
 use qd_ui::{Outcome, Submit};
@@ -30,6 +30,14 @@ use crate::{
 
 fn is_theme_picker(open: &OpenOverlay) -> bool {
     matches!(open.purpose, Purpose::Theme)
+}
+
+/// Returns whether a pane is that of a `qd manage` which only waits to be closed.
+fn is_finished_dialog(pane: PaneId, model: &Model) -> bool {
+    model.pane(pane).is_some_and(|info| {
+        let subcommand = info.spec.command.as_ref().and_then(|words| words.get(1));
+        subcommand.is_some_and(|word| word == "manage") && info.title == qd_kit::verbs::FINISHED_TITLE
+    })
 }
 
 impl Session {
@@ -176,15 +184,27 @@ impl Session {
                 }
             }
             (Purpose::EndPanes(invocation, shown), Submit::Confirmed) => {
-                let checked = self.check_ends_only(&invocation, &shown);
+                let checked = confirm::check_ends_only(&invocation, &shown, &self.settings, &self.model);
                 if self.chrome.check(checked).is_some() {
                     self.run_confirmed(client, &invocation);
                 }
             }
-            (Purpose::Request(token), Submit::Confirmed) => self.run_held_request(&token),
+            (Purpose::Request(token), Submit::Confirmed) => self.run_confirmed_request(&token),
             (Purpose::Permissions(request), answer) => self.answer_permissions(&request, answer == Submit::Confirmed),
             (Purpose::Paste(id, data), Submit::Confirmed) => self.input_to_synced(id, &InputEvent::Paste(data)),
             _ => {}
+        }
+    }
+
+    /// Runs the request of a script that a user has confirmed.
+    fn run_confirmed_request(&mut self, token: &Arc<()>) {
+        let (model, settings) = (&self.model, &self.settings);
+        let Some(request) = self.scripts.take_confirmed(token, model, &mut self.clients, settings) else {
+            return;
+        };
+        let client = request.client;
+        if let Some(reply) = self.execute_request(request) {
+            self.clients.reply(client, reply);
         }
     }
 
@@ -492,5 +512,39 @@ impl Session {
         };
         self.perform(None, Action::FocusPane(id).into())?;
         self.call_pane(id, |pane| pane.row_list_mut().reveal(record))
+    }
+
+    /// Writes the report and the bundle to a command's directory. After a key they go to the home directory, since the
+    /// shell may be in one that a server reads or publishes.
+    pub(super) fn write_report(&mut self, screens: BundleScreens) -> Result<()> {
+        let is_command = self.clients.requester().is_some();
+        let preferred = if is_command {
+            Some(self.panes.caller_dir(&self.model, &self.settings).into())
+        } else {
+            std::env::home_dir()
+        };
+        self.records.force_keyframes();
+        self.record(&mut Timeout::default());
+        let task = self
+            .records
+            .report(preferred, screens, &self.model, &self.panes, &self.settings)?;
+        if is_command {
+            self.event_loop.set_task(Box::new(move || task()?.into_output()));
+            return Ok(());
+        }
+        self.chrome.set_recovery_notice(None);
+        if let Some(dialog) = self.model.focused().filter(|id| is_finished_dialog(*id, &self.model)) {
+            let effects = self.model.remove_pane(dialog);
+            self.run_effects(effects);
+        }
+        self.chrome.report(Level::Info, "writing the report and the bundle");
+        self.in_background(task, move |session, result| {
+            session.chrome.open(match result {
+                Ok(written) => viewers::report(&written.files, screens, &written.page.unwrap_or_default()),
+                Err(error) => viewers::output(&SessionOp::Report(screens).into(), &error.to_string()),
+            });
+            session.touch_all();
+        });
+        Ok(())
     }
 }

@@ -1,13 +1,14 @@
 //! Changes layouts without an action. In a tab whose breakpoints have variants for that, it gives space to the pane
-//! that has the focus, a problem, or rows that a blank shell hides. It also carries out the effects of
-//! [`crate::companions`].
+//! that has the focus, a problem, or rows that a blank shell hides.
 
 use std::time::{Duration, Instant};
 
-use qd_mux::{Effect, Mode, PaneId, TabId};
+use qd_mux::{Mode, Model, PaneId, TabId};
 
-use super::Session;
-use crate::{companions::SessionUsage, event_loop::Timeout, invocation::ActionOutput, panes::Slot};
+use crate::{
+    clients::Clients,
+    panes::{Panes, Slot},
+};
 
 /// The shortest time between checks while the focus stays. They use the loop's rounds, and set no timer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,7 +66,7 @@ struct ProblemState {
 }
 
 #[derive(Default)]
-pub(super) struct SpaceState {
+pub(crate) struct SpaceState {
     last_check: Option<(Instant, PaneId)>,
     problems: Option<ProblemState>,
     loan: LoanState,
@@ -95,6 +96,72 @@ impl SpaceState {
         }
         (state.peak > state.acknowledged).then_some(state.pane)
     }
+
+    /// Switches the active tab to the variant that its focus and problems call for, unless that would disturb a user.
+    /// Returns the tab if its panes must be resized.
+    pub(crate) fn share(
+        &mut self,
+        now: Instant,
+        model: &mut Model,
+        panes: &mut Panes,
+        clients: &Clients,
+    ) -> Option<TabId> {
+        let tab = model.active_tab()?;
+        let (id, focused, last) = (tab.id, tab.focused, self.last_check);
+        let has_moved = last.is_some_and(|(_, pane)| pane != focused);
+        if !has_moved && last.is_some_and(|(at, _)| now < at + CHECK_INTERVAL) {
+            return None;
+        }
+        self.last_check = Some((now, focused));
+        let is_modal = matches!(model.mode(), Mode::Copy | Mode::Resize);
+        if !clients.has_user() || tab.fullscreen || tab.shows_floating() || is_modal {
+            return None;
+        }
+        let members = tab.panes();
+        if has_moved && last.is_some_and(|(_, pane)| members.contains(&pane)) {
+            let loan = &mut self.loan;
+            loan.borrower.take_if(|pane| members.contains(pane));
+            loan.last_move = Some(now);
+        }
+        let shell = panes.get_mut(focused).and_then(shell_usage);
+        let native = |pane: PaneId| panes.get(pane).filter(|slot| slot.is_native());
+        let mut counts = members
+            .iter()
+            .filter_map(|pane| Some((*pane, native(*pane)?.pane().monitor().problem_count())));
+        let unvisited = self.track(counts.find(|(_, count)| *count > 0), focused, now);
+        let urgent = native(focused)
+            .map(|_| focused)
+            .or(unvisited.filter(|pane| members.contains(pane)));
+        let hides_rows = |pane: &PaneId| native(*pane).is_some_and(|slot| slot.pane().monitor().hidden_row_count() > 0);
+        let cramped = members.iter().copied().find(hides_rows);
+        let loan = &mut self.loan;
+        loan.borrower.take_if(|pane| native(*pane).is_none());
+        let may_lend = urgent.is_none() && loan.borrower.is_none_or(|pane| members.contains(&pane));
+        let borrower = shell
+            .filter(|_| may_lend)
+            .and_then(|shell| loan.track(shell, cramped, now));
+        let wanted = urgent.or(borrower);
+        if !has_moved && self.applied == Some((id, wanted)) {
+            return None;
+        }
+        self.applied = None;
+        let can_enlarge = model.can_enlarge(id, wanted);
+        if can_enlarge {
+            let is_blocked = panes
+                .iter_mut()
+                .filter(|(pane, _)| members.contains(pane))
+                .any(|(pane, slot)| is_busy(slot, has_moved && !clients.has_other_focus(pane, model), now));
+            if is_blocked {
+                return None;
+            }
+            model.enlarge(id, wanted);
+        }
+        self.applied = Some((id, wanted));
+        if may_lend {
+            self.loan.borrower = borrower;
+        }
+        can_enlarge.then_some(id)
+    }
 }
 
 /// Returns whether a terminal must keep its size. Only a full-screen program overrules the user's move of the focus.
@@ -121,111 +188,6 @@ fn shell_usage(slot: &mut Slot) -> Option<ShellUsage> {
         rows: vt.size().rows,
         used: cursor_row + 1,
     })
-}
-
-impl Session {
-    /// Gives each tab that is shown the companions that its leader wants.
-    pub(super) fn follow_leaders(&mut self, timeout: &mut Timeout) {
-        if self.settings.is_replay() || !self.event_loop.is_running() {
-            return;
-        }
-        let now = Instant::now();
-        let usage = SessionUsage {
-            panes: &self.panes,
-            clients: &self.clients,
-            settings: &self.settings,
-            now,
-        };
-        let mut effects = self.followed.release(&mut self.model, &usage);
-        let mut leaders = self.panes.leaders();
-        leaders.retain(|(pane, _)| self.clients.shows(*pane, &self.model));
-        let mut updates = Vec::new();
-        if !leaders.is_empty() {
-            self.clients.for_each_tab(&mut self.model, |model, tab| {
-                updates.extend(self.followed.follow(tab, &leaders, model, &usage, now));
-            });
-        }
-        for update in updates {
-            timeout.limit_to(update.due);
-            for effect in update.effects {
-                // The names of the tab and its panes come from the leader's data.
-                let mut named = ActionOutput::default();
-                match &effect {
-                    Effect::Spawn { pane, .. } => named.created_pane = Some(*pane),
-                    Effect::TabChanged => named.created_tab = Some(update.tab),
-                    _ => {}
-                }
-                self.root.inherit(update.leader, &named, &self.model, &self.panes);
-                effects.push(effect);
-            }
-        }
-        if !effects.is_empty() {
-            // Sizes change once, after all panes have been opened and closed.
-            effects.retain(|effect| *effect != Effect::Relayout);
-            effects.push(Effect::Relayout);
-            self.run_effects(effects);
-            timeout.limit(Duration::ZERO);
-        }
-    }
-
-    /// Switches the active tab to the variant that its focus and problems call for, unless that would disturb a user.
-    pub(super) fn share_space(&mut self, now: Instant) {
-        let Some(tab) = self.model.active_tab() else { return };
-        let (id, focused, last) = (tab.id, tab.focused, self.space.last_check);
-        let has_moved = last.is_some_and(|(_, pane)| pane != focused);
-        if !has_moved && last.is_some_and(|(at, _)| now < at + CHECK_INTERVAL) || self.chrome.mouse().is_dragging() {
-            return;
-        }
-        self.space.last_check = Some((now, focused));
-        let is_modal = matches!(self.model.mode(), Mode::Copy | Mode::Resize);
-        if !self.clients.has_user() || tab.fullscreen || tab.shows_floating() || is_modal {
-            return;
-        }
-        let panes = tab.panes();
-        if has_moved && last.is_some_and(|(_, pane)| panes.contains(&pane)) {
-            let loan = &mut self.space.loan;
-            loan.borrower.take_if(|pane| panes.contains(pane));
-            loan.last_move = Some(now);
-        }
-        let shell = self.panes.get_mut(focused).and_then(shell_usage);
-        let native = |pane: PaneId| self.panes.get(pane).filter(|slot| slot.is_native());
-        let mut counts = panes
-            .iter()
-            .filter_map(|pane| Some((*pane, native(*pane)?.pane().monitor().problem_count())));
-        let unvisited = self.space.track(counts.find(|(_, count)| *count > 0), focused, now);
-        let urgent = native(focused)
-            .map(|_| focused)
-            .or(unvisited.filter(|pane| panes.contains(pane)));
-        let hides_rows = |pane: &PaneId| native(*pane).is_some_and(|slot| slot.pane().monitor().hidden_row_count() > 0);
-        let cramped = panes.iter().copied().find(hides_rows);
-        let loan = &mut self.space.loan;
-        loan.borrower.take_if(|pane| native(*pane).is_none());
-        let may_lend = urgent.is_none() && loan.borrower.is_none_or(|pane| panes.contains(&pane));
-        let borrower = shell
-            .filter(|_| may_lend)
-            .and_then(|shell| loan.track(shell, cramped, now));
-        let wanted = urgent.or(borrower);
-        if !has_moved && self.space.applied == Some((id, wanted)) {
-            return;
-        }
-        self.space.applied = None;
-        if self.model.can_enlarge(id, wanted) {
-            let is_blocked = self
-                .panes
-                .iter_mut()
-                .filter(|(pane, _)| panes.contains(pane))
-                .any(|(pane, slot)| is_busy(slot, has_moved && !self.clients.has_other_focus(pane, &self.model), now));
-            if is_blocked {
-                return;
-            }
-            self.model.enlarge(id, wanted);
-            self.relayout(|tab| tab == id);
-        }
-        self.space.applied = Some((id, wanted));
-        if may_lend {
-            self.space.loan.borrower = borrower;
-        }
-    }
 }
 
 #[cfg(test)]

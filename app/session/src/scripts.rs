@@ -8,23 +8,28 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use qd_mux::{Action, Arrange, Invocation, PaneId, Scope, SessionOp, Target};
+use qd_mux::{Action, Arrange, Invocation, Model, PaneId, Scope, SessionOp, Target};
 use qd_os::text::escape_line;
 use qd_proto::{ActionReply, ActionRequest, CallerEnvironment};
 use qd_ui::{Confirm, ConfirmKind};
 
-use super::Session;
-use crate::{chrome::Purpose, error::Result, invocation, overlays::confirm};
+use crate::{
+    chrome::{Chrome, Purpose},
+    clients::Clients,
+    invocation,
+    overlays::confirm,
+    settings::Settings,
+};
 
 const REFUSAL: &str = "not confirmed: a user has moved the focus to another pane; \
     name the target, for example with --pane-id \"$QD_PANE_ID\"";
 
 /// A parsed `qd action` request.
-pub(super) struct ScriptRequest {
-    pub(super) client: u32,
-    pub(super) message: ActionRequest,
-    pub(super) invocation: Invocation,
-    pub(super) caller: Option<CallerEnvironment>,
+pub(crate) struct ScriptRequest {
+    pub(crate) client: u32,
+    pub(crate) message: ActionRequest,
+    pub(crate) invocation: Invocation,
+    pub(crate) caller: Option<CallerEnvironment>,
 }
 
 struct HeldRequest {
@@ -36,7 +41,7 @@ struct HeldRequest {
 }
 
 #[derive(Default)]
-pub(super) struct ScriptGuard {
+pub(crate) struct ScriptGuard {
     /// The focused pane after the last input of a user.
     user_focus: Option<PaneId>,
     /// The pane that the scripts of each pane have focused since a user last moved the focus.
@@ -46,7 +51,7 @@ pub(super) struct ScriptGuard {
 
 impl ScriptGuard {
     /// Records the focused pane before and after a user's input.
-    pub(super) fn note_user_input(&mut self, before: Option<PaneId>, after: Option<PaneId>) {
+    pub(crate) fn note_user_input(&mut self, before: Option<PaneId>, after: Option<PaneId>) {
         self.user_focus = after;
         if before != after {
             self.script_focus.clear();
@@ -54,7 +59,7 @@ impl ScriptGuard {
     }
 
     /// Records the focus after a script's action. A step from a pane that the script did not expect does not count.
-    pub(super) fn note_action(&mut self, origin: PaneId, action: &Action, before: PaneId, after: PaneId) {
+    pub(crate) fn note_action(&mut self, origin: PaneId, action: &Action, before: PaneId, after: PaneId) {
         let name = action.name();
         let names_pane = name == "focus-pane-id" || name.starts_with("go-to-tab");
         let opens_pane = matches!(name, "new-pane" | "new-tab" | "edit");
@@ -69,18 +74,16 @@ impl ScriptGuard {
             || self.user_focus.is_none_or(|pane| pane == origin)
             || self.script_focus.get(&origin) == Some(&focused)
     }
-}
 
-impl Session {
     /// Returns whether a request would end, erase or type into a pane only because a user has focused it.
-    pub(super) fn reaches_user_pane(&self, request: &ScriptRequest) -> bool {
-        let Some((origin, focused)) = request.message.from_pane.map(PaneId).zip(self.model.focused()) else {
+    pub(crate) fn reaches_user_pane(&self, request: &ScriptRequest, model: &Model, settings: &Settings) -> bool {
+        let Some((origin, focused)) = request.message.from_pane.map(PaneId).zip(model.focused()) else {
             return false;
         };
-        if request.invocation.target != Target::default() || self.scripts.expects(origin, focused) {
+        if request.invocation.target != Target::default() || self.expects(origin, focused) {
             return false;
         }
-        let is_other_tab = self.model.pane_tab(origin) != self.model.pane_tab(focused);
+        let is_other_tab = model.pane_tab(origin) != model.pane_tab(focused);
         match &request.invocation.action {
             Action::CloseTab => is_other_tab,
             Action::Arrange(Arrange::OverrideLayout { scope, .. }) => *scope == Scope::ActiveTab && is_other_tab,
@@ -90,74 +93,69 @@ impl Session {
             | Action::Paste(_)
             | Action::ClearScrollback
             | Action::Session(SessionOp::PasteBuffer(_)) => true,
-            _ => !confirm::ended_panes(&request.invocation, &self.settings, &self.model).is_empty(),
+            _ => !confirm::ended_panes(&request.invocation, settings, model).is_empty(),
         }
     }
 
     /// Asks the user about a request. Returns its reply if no user is attached.
-    pub(super) fn hold_request(&mut self, mut request: ScriptRequest) -> Option<ActionReply> {
-        if !self.clients.has_user() {
+    pub(crate) fn hold(
+        &mut self,
+        mut request: ScriptRequest,
+        model: &Model,
+        clients: &Clients,
+        settings: &Settings,
+        chrome: &mut Chrome,
+    ) -> Option<ActionReply> {
+        if !clients.has_user() {
             return Some(invocation::failure(1, REFUSAL.to_owned()));
         }
         let (origin, action) = (
             request.message.from_pane.unwrap_or_default(),
             request.invocation.action.name(),
         );
-        let focused = self.model.focused().and_then(|id| self.model.pane(id));
+        let focused = model.focused().and_then(|id| model.pane(id));
         let label = escape_line(focused.map_or("", |info| info.label()));
         let text = format!("A command in pane {origin} wants to run {action} here, in {label}. Allow it?");
         // The question interrupts the user's typing, so no single key may confirm it.
         let kind = ConfirmKind::TypeName("yes".to_owned());
         let token = Arc::new(());
-        request.invocation = confirm::bind(request.invocation, &self.model);
-        self.scripts.held.push(HeldRequest {
-            ended: confirm::ended_panes(&request.invocation, &self.settings, &self.model),
+        request.invocation = confirm::bind(request.invocation, model);
+        self.held.push(HeldRequest {
+            ended: confirm::ended_panes(&request.invocation, settings, model),
             question: Arc::downgrade(&token),
             request,
         });
         let detail = "It names no pane, and you have moved the focus. Esc refuses.";
-        self.chrome
-            .open(Purpose::Request(token).with(Confirm::new(text, detail, kind)));
+        chrome.open(Purpose::Request(token).with(Confirm::new(text, detail, kind)));
         None
     }
 
-    /// Runs the request whose question was confirmed, unless its caller has gone.
-    pub(super) fn run_held_request(&mut self, token: &Arc<()>) {
+    /// Takes the request whose question was confirmed, unless its caller has gone. A request that would now end other
+    /// panes is failed instead.
+    pub(crate) fn take_confirmed(
+        &mut self,
+        token: &Arc<()>,
+        model: &Model,
+        clients: &mut Clients,
+        settings: &Settings,
+    ) -> Option<ScriptRequest> {
         let is_confirmed = |held: &mut HeldRequest| held.question.ptr_eq(&Arc::downgrade(token));
-        let held = self.scripts.held.extract_if(.., is_confirmed).next();
-        let Some(HeldRequest { request, ended, .. }) =
-            held.filter(|held| self.clients.get(held.request.client).is_some())
-        else {
-            return;
-        };
-        let (client, origin) = (request.client, request.message.from_pane.map(PaneId));
-        self.scripts
-            .script_focus
-            .extend(origin.zip(request.invocation.target.pane));
-        let reply = match self.check_ends_only(&request.invocation, &ended) {
-            Ok(()) => self.execute_request(request),
-            Err(error) => Some(invocation::reply(Err(error))),
-        };
-        if let Some(reply) = reply {
-            self.clients.reply(client, reply);
+        let held = self.held.extract_if(.., is_confirmed).next();
+        let HeldRequest { request, ended, .. } = held.filter(|held| clients.get(held.request.client).is_some())?;
+        let origin = request.message.from_pane.map(PaneId);
+        self.script_focus.extend(origin.zip(request.invocation.target.pane));
+        if let Err(error) = confirm::check_ends_only(&request.invocation, &ended, settings, model) {
+            clients.reply(request.client, invocation::reply(Err(error)));
+            return None;
         }
+        Some(request)
     }
 
     /// Fails the requests whose question was closed, or has no user left to answer it.
-    pub(super) fn refuse_held_requests(&mut self) {
-        let is_refused = |held: &mut HeldRequest| held.question.strong_count() == 0 || !self.clients.has_user();
-        for held in Vec::from_iter(self.scripts.held.extract_if(.., is_refused)) {
-            self.clients
-                .reply(held.request.client, invocation::failure(1, REFUSAL.to_owned()));
+    pub(crate) fn refuse_unanswered(&mut self, clients: &mut Clients) {
+        let is_refused = |held: &mut HeldRequest| held.question.strong_count() == 0 || !clients.has_user();
+        for held in Vec::from_iter(self.held.extract_if(.., is_refused)) {
+            clients.reply(held.request.client, invocation::failure(1, REFUSAL.to_owned()));
         }
-    }
-
-    /// Fails if a confirmed action would now end a pane that its question did not cover.
-    pub(super) fn check_ends_only(&self, invocation: &Invocation, shown: &[PaneId]) -> Result<()> {
-        let ended = confirm::ended_panes(invocation, &self.settings, &self.model);
-        if ended.iter().all(|pane| shown.contains(pane)) {
-            return Ok(());
-        }
-        Err("cancelled: the panes changed while the question was open".into())
     }
 }
