@@ -34,7 +34,7 @@ pub mod workload_map;
 
 pub use capability::Export;
 pub use copy::copied_message;
-pub use front::{Engine, Extension, Front, Fronts, RecordFields};
+pub use front::{Engine, Extension, Front, Fronts};
 pub use frozen::FrozenScreen;
 pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recording};
 pub use hooks::{MonitorHooks, RecordingHooks, RootViewHooks, ScreenHooks, SearchHooks, SessionHooks, SessionLinks};
