@@ -3,6 +3,7 @@
 //! screen. This crate has no features and knows no front.
 
 pub mod access;
+pub mod capability;
 pub mod change;
 pub mod choice;
 mod chooser;
@@ -14,6 +15,7 @@ mod front;
 mod frozen;
 pub mod guard;
 mod history;
+mod hooks;
 pub mod incident;
 mod kind;
 pub mod log_scheme;
@@ -30,18 +32,19 @@ mod terminal;
 pub mod view;
 pub mod workload_map;
 
+pub use capability::Export;
 pub use copy::copied_message;
 pub use front::{Engine, Extension, Front, Fronts};
 pub use frozen::FrozenScreen;
 pub use history::{LOG_EXCERPTS_FILE, LoadGuard, LogExcerpts, PendingLoads, Recording};
+pub use hooks::{MonitorHooks, RecordingHooks, RootViewHooks, ScreenHooks, SearchHooks, SessionHooks, SessionLinks};
 pub use kind::{
     Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
 };
 pub use opener::PaneOpener;
-pub use pane::{Export, Pane, part_id, unsupported};
+pub use pane::{Pane, part_id, unsupported};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};
 pub use registry::{ChannelProvider, PaneRegistry, ProcessLogs, SessionSearch, TestKinds, panic_message};
-pub use resource::SessionHooks;
 pub use runtime::start_runtime;
 pub use screen::Screen;
 pub use terminal::{CopyOnSelect, ProcessOwner, SearchDirection, TerminalOptions, TerminalPane, process_cwd};

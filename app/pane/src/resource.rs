@@ -4,149 +4,18 @@ use std::{sync::Arc, time::Instant};
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
-use qd_kit::{ActionSpec, Context, ResourcePane, Scroll, View};
+use qd_kit::{ActionSpec, ResourcePane, Scroll, View};
 use qd_mux::{Action, Mode};
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::ResolvedTheme;
 
 use crate::{
-    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, companions::Companions, incident::Incident,
+    Cursor, Export, Focus, LogExcerpts, Pane, PaneEvent, Refused, Screen, SessionHooks,
+    capability::{Controls, Lifecycle, Monitor, Recordable, RootViewAware, RowList, Scrollback, Searchable},
+    companions::Companions,
+    incident::Incident,
     pane::unsupported,
 };
-
-/// A view's optional links to search, the recorder and upgrades. Each method serves the [`Pane`] method of its name.
-#[expect(
-    unused_variables,
-    missing_docs,
-    reason = "the default methods name their parameters for implementors, and `Pane` documents them"
-)]
-pub trait SessionHooks: View {
-    fn resize(&mut self, size: Size) {}
-
-    /// Reacts to the pane gaining or losing the session's focus.
-    fn focus_changed(&mut self, focus: Focus) {}
-
-    /// Handles an action before the kit does, which only knows scrolling.
-    fn act(&mut self, action: &Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
-        None
-    }
-
-    /// Collects events that must reach the session even while the pane is hidden.
-    fn poll_events(&mut self, cx: &mut Context<Self>) {}
-
-    fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
-        pane.filter()
-    }
-
-    fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
-        pane.set_filter(text).map_err(|error| Refused(error.message))
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Err(Refused("this pane has no lines to go to".to_owned()))
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        None
-    }
-
-    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
-        Vec::new()
-    }
-
-    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
-        LogExcerpts::new()
-    }
-
-    fn is_replayed(&self) -> bool {
-        false
-    }
-
-    fn copy_text(&self, cx: &Context<Self>) -> Option<String> {
-        None
-    }
-
-    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
-        None
-    }
-
-    fn store_address(&self) -> Option<Result<String, String>> {
-        None
-    }
-
-    fn problem_count(&self) -> usize {
-        0
-    }
-
-    fn companions(&self) -> Option<Arc<Companions>> {
-        None
-    }
-
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        None
-    }
-
-    fn hidden_row_count(&self, cx: &Context<Self>) -> usize {
-        0
-    }
-
-    fn changed_options(&self) -> Vec<(String, String)> {
-        Vec::new()
-    }
-
-    fn is_restricted(&self) -> bool {
-        false
-    }
-
-    fn root_view_changed(&mut self, cx: &mut Context<Self>) -> Result<(), Refused> {
-        Ok(())
-    }
-
-    fn running_work(&self) -> Option<String> {
-        None
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        None
-    }
-
-    fn suspend(&mut self, scope: &str) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn upgrade_losses(&self) -> &[String] {
-        &[]
-    }
-
-    /// Returns text that replaces the drawn screen, with or without scrollback.
-    fn text(&self, with_scrollback: bool, cx: &Context<Self>) -> Option<String> {
-        None
-    }
-
-    fn screen(&mut self, cx: &mut Context<Self>) -> Option<&mut dyn Screen> {
-        None
-    }
-
-    fn has_selection(&self) -> bool {
-        false
-    }
-
-    fn scroll(&self, cx: &Context<Self>) -> Option<qd_ui::pane_frame::Scroll> {
-        None
-    }
-
-    fn is_scrolled(&self) -> bool {
-        false
-    }
-}
 
 /// Runs a request on an up-to-date pane, then applies what the view changed.
 fn with_update<V: View, T>(pane: &mut ResourcePane<V>, request: impl FnOnce(&mut ResourcePane<V>) -> T) -> T {
@@ -188,70 +57,6 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         })
     }
 
-    fn actions(&self) -> Vec<ActionSpec<()>> {
-        ResourcePane::actions(self)
-    }
-
-    fn unclassified_actions(&self) -> Vec<String> {
-        ResourcePane::unclassified_actions(self)
-    }
-
-    fn run_action(&mut self, label: &str) -> bool {
-        ResourcePane::run_action(self, label)
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
-        self.view.source(id, title)
-    }
-
-    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.reveal(record, &mut pane.cx))
-    }
-
-    fn selected_time(&self) -> Option<Timestamp> {
-        self.view.selected_time(&self.cx)
-    }
-
-    fn selected_pid(&self) -> Option<u32> {
-        self.selected_cell("pid")?.trim().parse().ok()
-    }
-
-    fn current_filter(&self) -> Option<String> {
-        V::current_filter(self)
-    }
-
-    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
-        with_update(self, |pane| V::apply_filter(pane, text))
-    }
-
-    fn secret_texts(&self) -> Vec<String> {
-        self.view.secret_texts(&self.cx)
-    }
-
-    fn unrecorded_areas(&self) -> Vec<Rect> {
-        V::unrecorded_areas(self)
-    }
-
-    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
-        self.view.har(from, to)
-    }
-
-    fn store_address(&self) -> Option<Result<String, String>> {
-        self.view.store_address()
-    }
-
-    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
-        self.view.log_excerpts(from, to)
-    }
-
-    fn is_replayed(&self) -> bool {
-        self.view.is_replayed()
-    }
-
     fn copy_text(&self) -> String {
         self.view.copy_text(&self.cx).unwrap_or_else(|| Pane::screen_text(self))
     }
@@ -267,50 +72,6 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn restart(&mut self) -> Result<(), Refused> {
         with_update(self, |pane| pane.view.restart(&mut pane.cx).map_err(Refused))
-    }
-
-    fn problem_count(&self) -> usize {
-        self.view.problem_count()
-    }
-
-    fn companions(&self) -> Option<Arc<Companions>> {
-        self.view.companions()
-    }
-
-    fn incidents(&self) -> Option<Arc<[Incident]>> {
-        self.view.incidents()
-    }
-
-    fn hidden_row_count(&self) -> usize {
-        self.view.hidden_row_count(&self.cx)
-    }
-
-    fn changed_options(&self) -> Vec<(String, String)> {
-        self.view.changed_options()
-    }
-
-    fn is_restricted(&self) -> bool {
-        self.view.is_restricted()
-    }
-
-    fn root_view_changed(&mut self) -> Result<(), Refused> {
-        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
-    }
-
-    fn running_work(&self) -> Option<String> {
-        self.view.running_work()
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        self.view.upgrade_blocker()
-    }
-
-    fn suspend(&mut self, scope: &str) -> Vec<String> {
-        self.view.suspend(scope)
-    }
-
-    fn upgrade_losses(&self) -> &[String] {
-        self.view.upgrade_losses()
     }
 
     fn is_dead(&self) -> bool {
@@ -333,6 +94,76 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
         if self.mode() == Mode::Raw { Mode::Raw } else { Mode::Nav }
     }
 
+    fn due(&self) -> Option<Instant> {
+        ResourcePane::due(self)
+    }
+
+    fn screen(&mut self) -> Option<&mut dyn Screen> {
+        V::LINKS.screen.get_mut(&mut self.view).screen(&mut self.cx)
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
+    }
+
+    fn row_list(&self) -> &dyn RowList {
+        self
+    }
+
+    fn row_list_mut(&mut self) -> &mut dyn RowList {
+        self
+    }
+
+    fn searchable(&mut self) -> &mut dyn Searchable {
+        self
+    }
+
+    fn recordable(&self) -> &dyn Recordable {
+        self
+    }
+
+    fn monitor(&self) -> &dyn Monitor {
+        self
+    }
+
+    fn root_view(&self) -> &dyn RootViewAware {
+        self
+    }
+
+    fn root_view_mut(&mut self) -> &mut dyn RootViewAware {
+        self
+    }
+
+    fn lifecycle(&self) -> &dyn Lifecycle {
+        V::LINKS.lifecycle.get(&self.view)
+    }
+
+    fn lifecycle_mut(&mut self) -> &mut dyn Lifecycle {
+        V::LINKS.lifecycle.get_mut(&mut self.view)
+    }
+
+    fn scrollback(&self) -> &dyn Scrollback {
+        self
+    }
+}
+
+impl<V: SessionHooks> Controls for ResourcePane<V> {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        ResourcePane::actions(self)
+    }
+
+    fn unclassified_actions(&self) -> Vec<String> {
+        ResourcePane::unclassified_actions(self)
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        ResourcePane::run_action(self, label)
+    }
+
     fn prompts(&self) -> bool {
         self.mode() == Mode::Input
     }
@@ -344,24 +175,107 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
     fn hints(&self) -> Vec<(String, String)> {
         ResourcePane::hints(self)
     }
+}
 
-    fn due(&self) -> Option<Instant> {
-        ResourcePane::due(self)
+impl<V: SessionHooks> RowList for ResourcePane<V> {
+    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.reveal(record, &mut pane.cx))
     }
 
-    fn screen(&mut self) -> Option<&mut dyn Screen> {
-        self.view.screen(&mut self.cx)
+    fn selected_time(&self) -> Option<Timestamp> {
+        ResourcePane::selected_time(self)
     }
 
+    fn selected_pid(&self) -> Option<u32> {
+        self.selected_cell("pid")?.trim().parse().ok()
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        V::current_filter(self)
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        with_update(self, |pane| V::apply_filter(pane, text))
+    }
+}
+
+impl<V: SessionHooks> Searchable for ResourcePane<V> {
+    fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
+        with_update(self, |pane| {
+            V::LINKS.search.get_mut(&mut pane.view).go_to(part, line, &mut pane.cx)
+        })
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_source::Source>> {
+        V::LINKS.search.get_mut(&mut self.view).source(id, title)
+    }
+}
+
+impl<V: SessionHooks> Recordable for ResourcePane<V> {
+    fn secret_texts(&self) -> Vec<String> {
+        V::LINKS.recording.get(&self.view).secret_texts(&self.cx)
+    }
+
+    fn unrecorded_areas(&self) -> Vec<Rect> {
+        V::LINKS.recording.get(&self.view).unrecorded_areas(self)
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
+        V::LINKS.recording.get(&self.view).har(from, to)
+    }
+
+    fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
+        V::LINKS.recording.get(&self.view).log_excerpts(from, to)
+    }
+
+    fn is_replayed(&self) -> bool {
+        V::LINKS.recording.get(&self.view).is_replayed()
+    }
+}
+
+impl<V: SessionHooks> Monitor for ResourcePane<V> {
+    fn problem_count(&self) -> usize {
+        V::LINKS.monitor.get(&self.view).problem_count()
+    }
+
+    fn companions(&self) -> Option<Arc<Companions>> {
+        V::LINKS.monitor.get(&self.view).companions()
+    }
+
+    fn incidents(&self) -> Option<Arc<[Incident]>> {
+        V::LINKS.monitor.get(&self.view).incidents()
+    }
+
+    fn hidden_row_count(&self) -> usize {
+        V::LINKS.monitor.get(&self.view).hidden_row_count(&self.cx)
+    }
+}
+
+impl<V: SessionHooks> RootViewAware for ResourcePane<V> {
+    fn is_restricted(&self) -> bool {
+        V::LINKS.root_view.get(&self.view).is_restricted()
+    }
+
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        with_update(self, |pane| {
+            V::LINKS
+                .root_view
+                .get_mut(&mut pane.view)
+                .root_view_changed(&mut pane.cx)
+        })
+    }
+}
+
+impl<V: SessionHooks> Scrollback for ResourcePane<V> {
     fn has_selection(&self) -> bool {
-        self.view.has_selection()
+        V::LINKS.screen.get(&self.view).has_selection()
     }
 
     fn is_scrolled(&self) -> bool {
-        self.view.is_scrolled()
+        V::LINKS.screen.get(&self.view).is_scrolled()
     }
 
     fn scroll(&self) -> Option<qd_ui::pane_frame::Scroll> {
-        self.view.scroll(&self.cx)
+        V::LINKS.screen.get(&self.view).scroll(&self.cx)
     }
 }

@@ -615,7 +615,7 @@ impl Session {
     fn go_to(&mut self, id: PaneId, part: u32, line: u64) {
         if self.jump_to(id) {
             self.panes.touch(id);
-            let result = self.call_pane(id, |pane| pane.go_to(Some(part), line));
+            let result = self.call_pane(id, |pane| pane.searchable().go_to(Some(part), line));
             self.after_update(id);
             self.chrome.check(result);
         }
@@ -651,7 +651,8 @@ impl Session {
         let text = &text.replace("\x1b[201~", "\\x1b[201~");
         self.chrome.buffers().push(text);
         self.clients.copy(text, &self.settings);
-        self.plugins.notify(&qd_plugin::Notification::Copied, &self.panes);
+        self.plugins
+            .notify(&qd_plugin_protocol::session::Notification::Copied, &self.panes);
         self.chrome.toast(Level::Info, qd_pane::copied_message(text));
     }
 

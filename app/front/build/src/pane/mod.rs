@@ -6,10 +6,15 @@ use std::{sync::Arc, time::Duration};
 
 use qd_build::{BuildEngine, BuildOptions, BuildRequest, BuildSnapshot, Command, EngineConfig, Phase, Task};
 use qd_core::{Handle, Policy, Record};
-use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, InputError, Line, Prompt, Row, View, format, line};
+use qd_kit::{
+    ActionSpec, Context, Detail, DialogHooks, Field, FieldKind, InputError, Line, OverviewHooks, Prompt, Row, View,
+    ViewHooks, format, line,
+};
 use qd_mux::PaneSpec;
 use qd_pane::{
-    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, SessionLinks, TimeMode, base_dir,
+    capability::Lifecycle,
+    option,
     view::{EngineGuard, new_tab, pane_spec},
 };
 use qd_ui::Role;
@@ -89,6 +94,7 @@ impl View for BuildView {
     type Item = Option<Arc<Task>>;
     type Action = Action;
     const KIND: &'static str = "build";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.overview().dialog();
 
     fn title(&self, _: &Context<Self>) -> String {
         let project = self.state.root.file_name().unwrap_or_default().display();
@@ -171,14 +177,6 @@ impl View for BuildView {
                 let spec = pane_spec("diagnostics", &[("path", &root), ("ruff", "off")]);
                 cx.emit(new_tab("diagnostics".to_owned(), spec));
             }
-        }
-        Ok(())
-    }
-
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        if let Action::Input(task) = action {
-            let (task, text) = (task.clone(), format!("{text}\n"));
-            self.perform(Action::Send(Command::Input { task, text }), cx)?;
         }
         Ok(())
     }
@@ -266,7 +264,9 @@ impl View for BuildView {
             Phase::Ended => line(format!("failed in {time}: {progress}"), Role::TextError),
         })
     }
+}
 
+impl OverviewHooks for BuildView {
     fn banners(&self) -> Vec<Line> {
         let error = self
             .state
@@ -279,7 +279,19 @@ impl View for BuildView {
     }
 }
 
+impl DialogHooks for BuildView {
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        if let Action::Input(task) = action {
+            let (task, text) = (task.clone(), format!("{text}\n"));
+            self.perform(Action::Send(Command::Input { task, text }), cx)?;
+        }
+        Ok(())
+    }
+}
+
 impl SessionHooks for BuildView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.lifecycle();
+
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         cx.show_tab(TASKS);
         record
@@ -288,7 +300,9 @@ impl SessionHooks for BuildView {
             .for_each(|task| cx.select(task.as_ref().text()));
         Ok(())
     }
+}
 
+impl Lifecycle for BuildView {
     fn upgrade_blocker(&self) -> Option<String> {
         self.handle
             .snapshot()

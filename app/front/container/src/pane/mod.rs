@@ -19,12 +19,13 @@ use std::{
 use qd_container::{Command, Container, ContainerEngine, ContainerRow, DiskUsage, Endpoint, Reply, Resource, Snapshot};
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, TableAreas, View,
-    format, guard::Access, line, verbs::SelectedService,
+    ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterHooks, FilterPrompt, InputError, Line, OverviewHooks,
+    Row, RowHooks, Tab, TableAreas, View, ViewHooks, format, guard::Access, line, verbs::SelectedService,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
-    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode,
+    capability::Lifecycle,
     change::{Change, ChangeLog},
     option,
     view::{EngineGuard, no_match_text},
@@ -245,6 +246,7 @@ impl View for ContainerView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "container";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().overview();
 
     fn title(&self, _: &Context) -> String {
         // Without a setting, the session's variables or Docker context may have selected another machine.
@@ -406,32 +408,6 @@ impl View for ContainerView {
         (cx.detail.section != detail::LOGS).then_some(self.version)
     }
 
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        self.draw_preview(canvas, area, cx)
-    }
-
-    fn filter(&self, tab: usize) -> Option<String> {
-        (tab == CONTAINERS).then(|| self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
-    }
-
-    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        let filter = ContainerRow::compile_filter(&[text.to_owned()], &qd_kit::now())?;
-        self.filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
-        self.version += 1;
-        Ok(())
-    }
-
-    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
-    }
-
-    fn filter_help(&self, tab: usize) -> &'static str {
-        if tab != CONTAINERS {
-            return FilterPrompt::HELP;
-        }
-        "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
-    }
-
     fn row_filter(&self, cx: &Context) -> Option<String> {
         let container = match cx.selected()? {
             Item::Container(row) => &row.container,
@@ -496,12 +472,44 @@ impl View for ContainerView {
         }
         Some(summary)
     }
+}
 
+impl RowHooks for ContainerView {
     fn sort_by(&mut self, tab: usize, sort: qd_kit::Sort, _: &mut Context) -> bool {
         if tab == CONTAINERS {
             self.sort_column = Some(sort.column);
         }
         false
+    }
+}
+
+impl FilterHooks for ContainerView {
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == CONTAINERS).then(|| self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        let filter = ContainerRow::compile_filter(&[text.to_owned()], &qd_kit::now())?;
+        self.filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
+        self.version += 1;
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        if tab != CONTAINERS {
+            return FilterPrompt::HELP;
+        }
+        "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
+    }
+}
+
+impl OverviewHooks for ContainerView {
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        self.draw_preview(canvas, area, cx)
     }
 
     fn notices(&self) -> Vec<String> {
@@ -536,22 +544,11 @@ impl View for ContainerView {
 }
 
 impl SessionHooks for ContainerView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view().lifecycle();
+
     /// Records a change when it ends, also if the user has gone to another tab.
     fn poll_events(&mut self, cx: &mut Context) {
         self.collect_replies(cx);
-    }
-
-    fn is_restricted(&self) -> bool {
-        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
-    }
-
-    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
-        self.handle.restart();
-        Ok(())
-    }
-
-    fn upgrade_blocker(&self) -> Option<String> {
-        (self.removal.as_ref()).map(|_| "the containers pane is removing resources".to_owned())
     }
 
     fn resize(&mut self, size: Size) {
@@ -572,5 +569,22 @@ impl SessionHooks for ContainerView {
         cx.select(id);
         cx.open_detail();
         Ok(())
+    }
+}
+
+impl RootViewHooks for ContainerView {
+    fn is_restricted(&self) -> bool {
+        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.handle.restart();
+        Ok(())
+    }
+}
+
+impl Lifecycle for ContainerView {
+    fn upgrade_blocker(&self) -> Option<String> {
+        (self.removal.as_ref()).map(|_| "the containers pane is removing resources".to_owned())
     }
 }

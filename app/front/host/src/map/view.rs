@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use qd_core::{Handle, TimeContext, Timestamp};
 use qd_kit::{
-    ActionSpec, Canvas, Cursor, Focus, Line, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Cursor, Focus, Line, Tab, TimeHooks, View, ViewHooks,
     guard::Access,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_map_view::{Direction, ServiceMap};
 use qd_pane::{
-    SessionHooks,
+    MonitorHooks, RecordingHooks, RootViewHooks, SessionHooks, SessionLinks,
     companions::{Companions, Role},
     incident::Incident,
 };
@@ -32,6 +32,7 @@ impl View for MapView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "service";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.time().body();
 
     fn title(&self, _: &Context) -> String {
         let name = if self.scene.name.is_empty() {
@@ -111,14 +112,6 @@ impl View for MapView {
         self.poll(cx);
     }
 
-    fn present(&self) -> TimeContext {
-        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
-    }
-
-    fn selected_time(&self, _: &Context) -> Option<Timestamp> {
-        Some(self.selected()?.finding.as_ref()?.since)
-    }
-
     fn selected_service(&self, _: &Context) -> Option<SelectedService> {
         // The map has its own action for that, so that a short hint bar still has room for the other verbs.
         Some(self.selected()?.service.clone()?.without(ServiceVerb::OpenTab))
@@ -136,7 +129,19 @@ impl View for MapView {
     fn summary(&self, _: &Context) -> Option<Line> {
         None
     }
+}
 
+impl TimeHooks for MapView {
+    fn present(&self) -> TimeContext {
+        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
+    }
+
+    fn selected_time(&self, _: &Context) -> Option<Timestamp> {
+        Some(self.selected()?.finding.as_ref()?.since)
+    }
+}
+
+impl BodyHooks for MapView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         self.map.draw(canvas, area, focus);
         // The rows that it wants are known only now.
@@ -150,13 +155,23 @@ impl View for MapView {
 }
 
 impl SessionHooks for MapView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.recording().monitor().root_view();
+
     fn poll_events(&mut self, cx: &mut Context) {
         self.update_incidents();
         if self.companions.is_some() {
             self.update_companions(cx);
         }
     }
+}
 
+impl RecordingHooks for MapView {
+    fn is_replayed(&self) -> bool {
+        self.source.engine().is_none()
+    }
+}
+
+impl MonitorHooks for MapView {
     fn companions(&self) -> Option<Arc<Companions>> {
         self.companions.clone()
     }
@@ -164,11 +179,9 @@ impl SessionHooks for MapView {
     fn incidents(&self) -> Option<Arc<[Incident]>> {
         self.source.engine().map(|_| Arc::clone(&self.incidents))
     }
+}
 
-    fn is_replayed(&self) -> bool {
-        self.source.engine().is_none()
-    }
-
+impl RootViewHooks for MapView {
     fn is_restricted(&self) -> bool {
         self.source.engine().is_some()
     }

@@ -5,14 +5,18 @@ use std::{sync::Arc, time::Duration};
 use qd_command::time::TimeArg;
 use qd_core::{Timestamp, Wake};
 use qd_kit::{
-    ActionSpec, Canvas, Cursor, Detail, DetailView, Focus, InputError, Line, PaneEvent, Prompt, Scroll, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Cursor, Detail, DetailView, DialogHooks, Focus, InputError, Line, PaneEvent, Prompt,
+    Scroll, Tab, View, ViewHooks,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_mux::PaneSpec;
 use qd_os::process::{Field, Stat};
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option, view::refused};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks, SessionLinks, TimeMode, option,
+    view::refused,
+};
 use qd_tty::Rect;
 use qd_ui::{Glyphs, Role};
 use qd_why::{Answer, Check, Outcome, Question, Target};
@@ -230,6 +234,7 @@ impl View for WhyView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "why";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         format!(
@@ -285,20 +290,6 @@ impl View for WhyView {
         Ok(())
     }
 
-    fn submit(&mut self, _: &Action, text: &str, _: &mut Context) -> Result<(), InputError> {
-        let (text, selection) = split_selection(text, &self.cluster.selection);
-        let target = Some(text).filter(|text| !text.is_empty()).map(parse_target);
-        let target = target.transpose().map_err(|error| error.to_string())?;
-        if target != self.question.target || selection != self.cluster.selection {
-            self.cluster.selection = selection;
-            // That number was chosen for another URL.
-            self.question.requests = None;
-            (self.question.target, self.start_ticks, self.state) = (target, None, State::Idle);
-            self.steps.clear();
-        }
-        self.start().map_err(|refused| refused.0.into())
-    }
-
     fn update(&mut self, _: &mut Context) {
         while let State::Running(worker) = &self.state
             && let Some(event) = worker.next_event()
@@ -335,7 +326,25 @@ impl View for WhyView {
     fn summary(&self, _: &Context) -> Option<Line> {
         None
     }
+}
 
+impl DialogHooks for WhyView {
+    fn submit(&mut self, _: &Action, text: &str, _: &mut Context) -> Result<(), InputError> {
+        let (text, selection) = split_selection(text, &self.cluster.selection);
+        let target = Some(text).filter(|text| !text.is_empty()).map(parse_target);
+        let target = target.transpose().map_err(|error| error.to_string())?;
+        if target != self.question.target || selection != self.cluster.selection {
+            self.cluster.selection = selection;
+            // That number was chosen for another URL.
+            self.question.requests = None;
+            (self.question.target, self.start_ticks, self.state) = (target, None, State::Idle);
+            self.steps.clear();
+        }
+        self.start().map_err(|refused| refused.0.into())
+    }
+}
+
+impl BodyHooks for WhyView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, _: &mut Context) -> Cursor {
         let lines = self.lines(Some(area.w.saturating_sub(2)), canvas.theme.glyphs());
         if std::mem::take(&mut self.has_news) {
@@ -355,6 +364,14 @@ impl View for WhyView {
 }
 
 impl SessionHooks for WhyView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view();
+
+    fn text(&self, with_scrollback: bool, _: &Context) -> Option<String> {
+        with_scrollback.then(|| plain_text(&self.lines(None, Glyphs::Unicode)))
+    }
+}
+
+impl RootViewHooks for WhyView {
     fn is_restricted(&self) -> bool {
         true
     }
@@ -364,10 +381,6 @@ impl SessionHooks for WhyView {
             cx.info("r investigates as root");
         }
         Ok(())
-    }
-
-    fn text(&self, with_scrollback: bool, _: &Context) -> Option<String> {
-        with_scrollback.then(|| plain_text(&self.lines(None, Glyphs::Unicode)))
     }
 }
 

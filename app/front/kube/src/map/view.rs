@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_kit::{
-    ActionSpec, Canvas, Confirm, Cursor, Focus, Line, Tab, View,
+    ActionSpec, BodyHooks, Canvas, Confirm, Cursor, DialogHooks, Focus, Line, Tab, View, ViewHooks,
     guard::Access,
     line,
     verbs::{SelectedService, ServiceVerb},
@@ -16,7 +16,8 @@ use qd_kube_client::{Client, ClusterRef};
 use qd_map_view::{Direction, ServiceMap};
 use qd_os::text::escape_line;
 use qd_pane::{
-    Fronts, OpenContext, SessionHooks,
+    Fronts, MonitorHooks, OpenContext, SessionHooks, SessionLinks,
+    capability::Lifecycle,
     companions::{self, Companions},
     view::new_tab,
 };
@@ -267,6 +268,7 @@ impl View for MapView {
     type Item = ();
     type Action = Action;
     const KIND: &'static str = "service";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let Some(Home { object, cluster }) = &self.home else {
@@ -353,10 +355,6 @@ impl View for MapView {
         Ok(())
     }
 
-    fn cancel(&mut self, _: &Action, _: &mut Context) {
-        self.restart = None;
-    }
-
     fn update(&mut self, cx: &mut Context) {
         self.collect_map();
         self.collect_restart(cx);
@@ -401,7 +399,15 @@ impl View for MapView {
             Role::TextDim,
         ))
     }
+}
 
+impl DialogHooks for MapView {
+    fn cancel(&mut self, _: &Action, _: &mut Context) {
+        self.restart = None;
+    }
+}
+
+impl BodyHooks for MapView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, mut area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         let Some(plan) = self.questioned_plan() else {
             self.widget.draw(canvas, area, focus);
@@ -424,6 +430,8 @@ impl View for MapView {
 }
 
 impl SessionHooks for MapView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.monitor().lifecycle();
+
     fn resize(&mut self, size: Size) {
         self.width = size.cols;
     }
@@ -436,11 +444,15 @@ impl SessionHooks for MapView {
             self.source.start_check();
         }
     }
+}
 
+impl MonitorHooks for MapView {
     fn companions(&self) -> Option<Arc<Companions>> {
         self.companions.clone()
     }
+}
 
+impl Lifecycle for MapView {
     /// Pins the workload and its cluster, so that a restored tab shows no other.
     fn changed_options(&self) -> Vec<(String, String)> {
         let reference = self

@@ -7,15 +7,15 @@ use std::{
 
 use qd_core::{Record, Timestamp, Value};
 use qd_kit::{
-    ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
-    Scroll, Tab, TableAreas, View,
+    ActionSpec, BodyHooks, Canvas, Choice, Cursor, Detail, DialogHooks, Focus, InputError, Line, OverviewHooks,
+    PaneEvent, Prompt, Refused, ResourcePane, Row, RowHooks, Scroll, Tab, TableAreas, TimeHooks, View, ViewHooks,
     format::{grouped, plural},
     guard::Access,
     line, now,
     verbs::SelectedService,
 };
 use qd_logs_view::{Anchor, LineNumber, plain};
-use qd_pane::{LogExcerpts, SessionHooks, view::refused};
+use qd_pane::{LogExcerpts, RecordingHooks, RootViewHooks, SearchHooks, SessionHooks, SessionLinks, view::refused};
 use qd_tty::{InputEvent, KeyEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
 
@@ -45,6 +45,7 @@ impl View for LogView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = "logs";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().time().overview().dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let subject = match self.snapshot().sources.as_slice() {
@@ -132,17 +133,6 @@ impl View for LogView {
         self.update_fields(cx);
     }
 
-    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
-        self.go_to_time_cursor(at);
-    }
-
-    fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
-        if hides_lines(cx) {
-            return cx.selected_row()?.time;
-        }
-        self.selected()?.time
-    }
-
     fn selected_service(&self, cx: &Context) -> Option<SelectedService> {
         self.line_service().filter(|_| !hides_lines(cx))
     }
@@ -175,14 +165,6 @@ impl View for LogView {
 
     fn selection_changed(&mut self, cx: &mut Context) {
         self.fields.stay_at_top(cx);
-    }
-
-    fn is_sortable(&self, tab: usize) -> bool {
-        tab != COMPARE
-    }
-
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        self.fields.draw(canvas, area, cx)
     }
 
     fn rows_version(&self, tab: usize) -> Option<u64> {
@@ -300,6 +282,31 @@ impl View for LogView {
         let text = self.panel_summary(cx).or_else(|| self.position_summary());
         Some(line(plain(&text.unwrap_or_default()), Role::TextDim))
     }
+}
+
+impl RowHooks for LogView {
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab != COMPARE
+    }
+}
+
+impl TimeHooks for LogView {
+    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
+        self.go_to_time_cursor(at);
+    }
+
+    fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
+        if hides_lines(cx) {
+            return cx.selected_row()?.time;
+        }
+        self.selected()?.time
+    }
+}
+
+impl OverviewHooks for LogView {
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        self.fields.draw(canvas, area, cx)
+    }
 
     fn banners(&self) -> Vec<Line> {
         let service = self.service.iter().filter(|_| !self.locations.is_empty());
@@ -322,7 +329,9 @@ impl View for LogView {
         }
         parts
     }
+}
 
+impl DialogHooks for LogView {
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
         if let Action::Fields(FieldsAction::Measure) = action {
             return Ok(self.fields.measure(text.trim())?);
@@ -376,7 +385,9 @@ impl View for LogView {
             cx.info("nothing was written");
         }
     }
+}
 
+impl BodyHooks for LogView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         // The recorder also draws panes that nobody sees, but never with the focus.
         if focus == Focus::Focused {
@@ -469,6 +480,8 @@ impl LogView {
 }
 
 impl SessionHooks for LogView {
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.search().recording().root_view();
+
     fn resize(&mut self, size: Size) {
         self.body_top = super::tab_bar_height(size, self.companion.is_some());
         (self.body_size, self.nav.height) = (size, size.rows.saturating_sub(2 * self.body_top));
@@ -501,22 +514,6 @@ impl SessionHooks for LogView {
         }
     }
 
-    fn is_restricted(&self) -> bool {
-        self.service
-            .as_ref()
-            .is_some_and(|service| !service.problems.is_empty())
-            || self.has_restricted_sources()
-            || self.follower.as_ref().is_some_and(Follower::is_restricted)
-    }
-
-    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
-        if let Some(follower) = &mut self.follower {
-            follower.reset(&self.wake).map_err(refused)?;
-        }
-        self.look_up_service().map_err(refused)?;
-        self.follow_root_view(cx).map_err(refused)
-    }
-
     fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
         Some(pane.view.filter_text())
     }
@@ -526,22 +523,6 @@ impl SessionHooks for LogView {
         pane.view.logs.index_all();
         pane.cx.warn_of_filter_order(text);
         Ok(())
-    }
-
-    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
-        if hides_lines(cx) {
-            cx.show_tab(LINES);
-        }
-        let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
-        match self.logs.at_line(source, line).map_err(refused)? {
-            Some(pos) => self.visit(pos),
-            None => self.go_to_line(source, line).map_err(refused)?,
-        }
-        Ok(())
-    }
-
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
-        Some(std::sync::Arc::new(OpenLogs::new(id, title, self.logs.clone())))
     }
 
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
@@ -566,19 +547,39 @@ impl SessionHooks for LogView {
         Err(refused("the line is no longer in its log, or a filter hides it"))
     }
 
+    fn copy_text(&self, cx: &Context) -> Option<String> {
+        let shows_lines = cx.tab() == LINES && !cx.is_detail_open() && !cx.has_dialog();
+        let (_, last) = self.drawn_rows.last().filter(|_| shows_lines)?;
+        let rows = self.rows_up_to(Anchor::At(*last));
+        Some(Vec::from_iter(rows.iter().map(|row| plain(&row.text()))).join("\n"))
+    }
+}
+
+impl SearchHooks for LogView {
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
+        if hides_lines(cx) {
+            cx.show_tab(LINES);
+        }
+        let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
+        match self.logs.at_line(source, line).map_err(refused)? {
+            Some(pos) => self.visit(pos),
+            None => self.go_to_line(source, line).map_err(refused)?,
+        }
+        Ok(())
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        Some(std::sync::Arc::new(OpenLogs::new(id, title, self.logs.clone())))
+    }
+}
+
+impl RecordingHooks for LogView {
     fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
         self.excerpts(from, to)
     }
 
     fn is_replayed(&self) -> bool {
         self.is_replayed
-    }
-
-    fn copy_text(&self, cx: &Context) -> Option<String> {
-        let shows_lines = cx.tab() == LINES && !cx.is_detail_open() && !cx.has_dialog();
-        let (_, last) = self.drawn_rows.last().filter(|_| shows_lines)?;
-        let rows = self.rows_up_to(Anchor::At(*last));
-        Some(Vec::from_iter(rows.iter().map(|row| plain(&row.text()))).join("\n"))
     }
 
     fn secret_texts(&self, cx: &Context) -> Vec<String> {
@@ -616,5 +617,23 @@ impl SessionHooks for LogView {
         secrets.extend(super::text::secrets_in(&text));
         secrets.extend(self.possible_secrets(&text));
         secrets
+    }
+}
+
+impl RootViewHooks for LogView {
+    fn is_restricted(&self) -> bool {
+        self.service
+            .as_ref()
+            .is_some_and(|service| !service.problems.is_empty())
+            || self.has_restricted_sources()
+            || self.follower.as_ref().is_some_and(Follower::is_restricted)
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        if let Some(follower) = &mut self.follower {
+            follower.reset(&self.wake).map_err(refused)?;
+        }
+        self.look_up_service().map_err(refused)?;
+        self.follow_root_view(cx).map_err(refused)
     }
 }

@@ -6,10 +6,11 @@ use qd_frame::{Frame, Style};
 use qd_kit::{ActionSpec, Canvas, Field, FieldKind};
 use qd_mux::{Action, PaneSpec};
 use qd_pane::{
-    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option,
-    unsupported,
+    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, TimeMode, base_dir,
+    capability::Controls, option, unsupported,
 };
 use qd_plugin::{BACKGROUND, FOREGROUND, ORANGE, Picture, Plugin, PluginConfig, SELECTION};
+use qd_plugin_protocol::{location::plugin_name, session::PluginHandle};
 use qd_tty::{Attrs, Cell, Color, CursorShape, InputEvent, Key, KeyEvent, Mods, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
@@ -43,7 +44,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     config.configuration.remove(LOCATION);
     let paths = qd_config::Paths::resolve(&|name| std::env::var(name).ok());
     (config.cwd, config.state_dir, config.size) = (base_dir(spec), paths.state_dir.join("plugins"), context.size);
-    let title = qd_os::text::escape_line(qd_plugin::plugin_name(&config.location));
+    let title = qd_os::text::escape_line(plugin_name(&config.location));
     let plugin = Plugin::start(context.supervisor, config, Arc::clone(&context.wake));
     let plugin = plugin.map_err(|error| Refused(error.to_string()))?;
     context.publish(plugin.engine());
@@ -168,7 +169,7 @@ impl Pane for PluginPane {
         KIND.name
     }
 
-    fn plugin(&self) -> Option<&Plugin> {
+    fn plugin(&self) -> Option<&dyn PluginHandle> {
         Some(&self.plugin)
     }
 
@@ -220,14 +221,6 @@ impl Pane for PluginPane {
             .ok_or("the plugin did not accept the input".into())
     }
 
-    fn actions(&self) -> Vec<ActionSpec<()>> {
-        vec![ActionSpec::new("", RESTART, ())]
-    }
-
-    fn run_action(&mut self, label: &str) -> bool {
-        label == RESTART && self.restart().is_ok()
-    }
-
     fn status(&self) -> String {
         match &self.failure {
             // A bar has no room for the message, so the session reports it.
@@ -267,5 +260,23 @@ impl Pane for PluginPane {
             format!("{}\n", text.trim_end())
         };
         picture.rows.iter().map(line).collect()
+    }
+
+    fn controls(&self) -> &dyn Controls {
+        self
+    }
+
+    fn controls_mut(&mut self) -> &mut dyn Controls {
+        self
+    }
+}
+
+impl Controls for PluginPane {
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        vec![ActionSpec::new("", RESTART, ())]
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        label == RESTART && self.restart().is_ok()
     }
 }

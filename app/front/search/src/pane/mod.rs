@@ -26,12 +26,15 @@ use qd_core::{
     supervise::{PendingReply, Policy},
 };
 use qd_kit::{
-    ActionSpec, Canvas, Column, Field as FormField, FieldKind, InputError, Line, ResourcePane, Row, Scroll, Tab, View,
-    format, guard::Access,
+    ActionSpec, BodyHooks, Canvas, Column, DialogHooks, Field as FormField, FieldKind, InputError, Line, ResourcePane,
+    Row, Scroll, Tab, View, ViewHooks, format, guard::Access,
 };
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{
-    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, state_dir,
+    Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, RootViewHooks, SessionHooks,
+    SessionLinks, base_dir,
+    capability::Lifecycle,
+    state_dir,
     view::{EngineGuard, refused},
 };
 use qd_search_live::{
@@ -277,6 +280,7 @@ impl View for SearchView {
     type Item = Option<SavedSearch>;
     type Action = SearchAction;
     const KIND: &'static str = "search";
+    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.dialog().body();
 
     fn title(&self, _: &Context) -> String {
         let scope = if self.is_picker {
@@ -401,7 +405,9 @@ impl View for SearchView {
         let replacement = self.replacement.summary(&snapshot.replace);
         replacement.or_else(|| Some(self.search_summary(&snapshot)))
     }
+}
 
+impl DialogHooks for SearchView {
     fn submit(&mut self, action: &SearchAction, text: &str, cx: &mut Context) -> Result<(), InputError> {
         match (action, text.trim()) {
             (SearchAction::ChangeDirectory, "") => return Err("a directory is required".into()),
@@ -423,7 +429,9 @@ impl View for SearchView {
         }
         Ok(())
     }
+}
 
+impl BodyHooks for SearchView {
     fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
         let snapshot = self.snapshot();
         if let Err(error) = self.draw_below_query(canvas, area, focus, &snapshot) {
@@ -480,11 +488,21 @@ impl View for SearchView {
 }
 
 impl SessionHooks for SearchView {
-    fn changed_options(&self) -> Vec<(String, String)> {
-        let path = self.root.to_str().filter(|_| self.changed_source.is_some());
-        Vec::from_iter(path.map(|path| ("path".to_owned(), path.to_owned())))
-    }
+    const LINKS: SessionLinks<Self> = SessionLinks::NONE.root_view().lifecycle();
 
+    fn poll_events(&mut self, cx: &mut Context) {
+        // New results change the hints, which the session reads again after a title.
+        let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
+        let before = state(self);
+        self.update(cx);
+        self.open_awaited_match(cx);
+        if state(self) != before {
+            cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
+        }
+    }
+}
+
+impl RootViewHooks for SearchView {
     fn is_restricted(&self) -> bool {
         skipped::denied(&self.snapshot()).is_some()
     }
@@ -501,15 +519,11 @@ impl SessionHooks for SearchView {
         self.replacement.review = None;
         self.send(Command::Sources(sources))
     }
+}
 
-    fn poll_events(&mut self, cx: &mut Context) {
-        // New results change the hints, which the session reads again after a title.
-        let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
-        let before = state(self);
-        self.update(cx);
-        self.open_awaited_match(cx);
-        if state(self) != before {
-            cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
-        }
+impl Lifecycle for SearchView {
+    fn changed_options(&self) -> Vec<(String, String)> {
+        let path = self.root.to_str().filter(|_| self.changed_source.is_some());
+        Vec::from_iter(path.map(|path| ("path".to_owned(), path.to_owned())))
     }
 }
