@@ -9,7 +9,6 @@ mod arrangement;
 mod console;
 mod context;
 mod error;
-mod extension;
 mod ids;
 mod keymap;
 mod layout;
@@ -30,7 +29,6 @@ pub use arrange::{Arrange, LayoutSource, OpenRequest, PaneOp, Scope, SurplusPoli
 pub use console::{ConsoleOp, Rule, RuleKind};
 pub use context::{Context, enabled};
 pub use error::{ActionError, ApplyError, WordsError};
-pub use extension::Extension;
 pub use ids::{Axis, Direction, PaneId, ParseWordError, Side, TabId};
 pub use keymap::{Binding, Keymap};
 pub use layout::Border;

@@ -6,7 +6,6 @@ use super::{
 };
 use crate::{
     action::Action,
-    extension::Extension,
     parse::ParsedArgs,
     sessions::{BundleScreens, SessionOp},
 };
@@ -29,13 +28,13 @@ pub(super) fn sessions() -> Vec<Command> {
             .map_or(BundleScreens::Engines, |_| BundleScreens::All);
         Ok(SessionOp::Report(screens).into())
     };
-    let extension = |extension: Extension, doc| plain(Category::Session, extension.name(), extension.into(), doc);
+    let session = |op: SessionOp, doc| plain(Category::Session, op.name(), op.into(), doc);
     vec![
-        extension(
-            Extension::RootView,
+        session(
+            SessionOp::RootView,
             "Show what only root can see, through sudo or doas.",
         ),
-        extension(Extension::EndRootView, "End the root view and stop its helper."),
+        session(SessionOp::EndRootView, "End the root view and stop its helper."),
         with(
             Category::Session,
             SessionOp::REPORT,
@@ -43,12 +42,12 @@ pub(super) fn sessions() -> Vec<Command> {
             report,
             "Write the incident report and its bundle.",
         ),
-        extension(
-            Extension::GoToIncident,
+        session(
+            SessionOp::GoToIncident,
             "Go to the service that the newest incident harms, or to its finding.",
         ),
-        extension(Extension::ClientPicker, "List the clients, and choose one to detach."),
-        extension(Extension::DetachOtherClients, "Detach every client but the one in use."),
+        session(SessionOp::ClientPicker, "List the clients, and choose one to detach."),
+        session(SessionOp::DetachOtherClients, "Detach every client but the one in use."),
         with(Category::Input, "paste-buffer", &[BUFFER], paste, "Paste copied text."),
         plain(
             Category::Pickers,

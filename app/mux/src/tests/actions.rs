@@ -212,7 +212,7 @@ proptest! {
 
 /// How many actions there are, counted where a new one cannot be forgotten: the match is exhaustive.
 fn number(action: &Action) -> (u32, u32) {
-    const LAST: u32 = 81;
+    const LAST: u32 = 86;
     let n = match action {
         Action::NewPane { .. } => 0,
         Action::ClosePane => 1,
@@ -295,6 +295,11 @@ fn number(action: &Action) -> (u32, u32) {
         Action::Session(SessionOp::ListBuffers) => 78,
         Action::Plugin(_) => 79,
         Action::Session(SessionOp::Report(_)) => 80,
+        Action::Session(SessionOp::RootView) => 81,
+        Action::Session(SessionOp::EndRootView) => 82,
+        Action::Session(SessionOp::GoToIncident) => 83,
+        Action::Session(SessionOp::ClientPicker) => 84,
+        Action::Session(SessionOp::DetachOtherClients) => 85,
         Action::RenameTabPrompt => LAST,
     };
     (n, LAST)
@@ -312,8 +317,7 @@ fn every_command_has_exactly_one_action() {
         let (n, of) = number(&action);
         last = of;
         assert!(
-            crate::Extension::from_action(&action).is_some()
-                || seen.insert(n)
+            seen.insert(n)
                 || matches!(
                     action,
                     Action::Copy(_) | Action::Op(_) | Action::Arrange(_) | Action::Console(_) | Action::Plugin(_)

@@ -8,7 +8,7 @@ use std::{
 
 use qd_core::{Record, Severity};
 use qd_kit::format;
-use qd_mux::{Extension, Model, PaneId, PaneSpec, TabId};
+use qd_mux::{Model, PaneId, PaneSpec, SessionOp, TabId};
 use qd_os::text::escape_line;
 use qd_ui::{Role, bars::StatusItem};
 use serde_json::json;
@@ -231,7 +231,7 @@ impl Records {
             }
             _ => String::new(),
         };
-        let keys = keys_or_command(settings.keymap(), Extension::GoToIncident.name());
+        let keys = keys_or_command(settings.keymap(), SessionOp::GoToIncident.name());
         Some(StatusItem {
             text: format!("\u{2717} {count}{service} ({keys})"),
             role: Role::TabBell,

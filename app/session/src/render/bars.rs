@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_config::Hints;
-use qd_mux::{Action, Extension, Keymap, Mode, Model};
+use qd_mux::{Action, Keymap, Mode, Model, SessionOp};
 use qd_ui::{
     KeyMenu, Role,
     bars::{Hint, StatusItem, TabItem, mode_label},
@@ -202,7 +202,7 @@ impl Bars {
                 self.add(Vec::new(), "Ctrl-]", "list");
             }
             if let Some((key, label)) = root_hint {
-                self.add(vec![Extension::RootView.into()], key, label);
+                self.add(vec![SessionOp::RootView.into()], key, label);
             }
         } else if model.mode() == Mode::Nav {
             let mut own = slot.map(|slot| slot.pane().hints()).unwrap_or_default();

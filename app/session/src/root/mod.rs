@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::Wake;
-use qd_mux::{Action, Category, Extension, Invocation, Model, PaneId, PaneOp, PaneSpec, SessionOp, Tab, TabId};
+use qd_mux::{Action, Category, Invocation, Model, PaneId, PaneOp, PaneSpec, SessionOp, Tab, TabId};
 use qd_root::{Launch, LaunchState};
 use qd_tty::{Key, KeyEvent};
 use qd_ui::{Confirm, ConfirmKind, Role, bars::StatusItem};
@@ -103,7 +103,7 @@ impl RootView {
             if client.is_some() {
                 let detail = "Its probes stop, and the logs that only root can read are closed.";
                 let question = Confirm::new("End the root view?", detail, ConfirmKind::YesNo);
-                chrome.open(Purpose::Confirm(vec![Action::from(Extension::EndRootView).into()]).with(question));
+                chrome.open(Purpose::Confirm(vec![Action::from(SessionOp::EndRootView).into()]).with(question));
             }
             return Ok(());
         }
@@ -225,7 +225,17 @@ impl RootView {
         let category = qd_mux::command(action.name()).map(|command| command.category);
         let uses_contents = matches!(category, Some(Category::Input | Category::Copy | Category::Console))
             || matches!(action, Action::DumpScreen { .. } | Action::Op(PaneOp::EditScrollback));
-        let is_reserved = Extension::from_action(action).is_some() || action.name() == SessionOp::REPORT;
+        let is_reserved = matches!(
+            action,
+            Action::Session(
+                SessionOp::RootView
+                    | SessionOp::EndRootView
+                    | SessionOp::GoToIncident
+                    | SessionOp::ClientPicker
+                    | SessionOp::DetachOtherClients
+                    | SessionOp::Report(_)
+            )
+        );
         if is_reserved || uses_contents && pane.is_some_and(|pane| self.shows_root_data(pane, panes)) {
             return Err("permission denied: the root view is not offered to plugins".into());
         }

@@ -2,8 +2,8 @@
 //! confirmed, the model applies the action, and the session carries out the effects.
 
 use qd_mux::{
-    Action, Arrange, ConsoleOp, Effect, Extension, Invocation, LayoutSource, LayoutSpec, PaneId, PaneOp, PanePosition,
-    PaneSpec, SessionOp, Target,
+    Action, Arrange, ConsoleOp, Effect, Invocation, LayoutSource, LayoutSpec, PaneId, PaneOp, PanePosition, PaneSpec,
+    SessionOp, Target,
 };
 use qd_proto::{ActionReply, ActionRequest, CallerEnvironment, CreateMode};
 use qd_tty::{InputEvent, Key, KeyEvent, Mods};
@@ -180,7 +180,7 @@ impl Session {
         if let Some(pane) = created {
             self.note_caller(pane, request.from_pane.map(PaneId));
         }
-        let has_ended_root_view = result.is_ok() && Extension::from_action(&i.action) == Some(Extension::EndRootView);
+        let has_ended_root_view = result.is_ok() && i.action == Action::Session(SessionOp::EndRootView);
         let mut reply = invocation::reply_to(&request, &i.action, result);
         for id in self.panes.end_request(&mut reply) {
             self.remove_pane(id);
@@ -309,20 +309,7 @@ impl Session {
                 }
                 return self.console_op(op, pane?);
             }
-            Action::Session(op) => match Extension::from_action(action) {
-                Some(Extension::GoToIncident) => self.go_to_incident()?,
-                Some(Extension::ClientPicker) => {
-                    let own = client.or(self.clients.current()).filter(|_| self.clients.has_user());
-                    let picker = pickers::clients(own.ok_or(Error::NoClient)?, &self.clients, &self.model);
-                    self.chrome.open(picker);
-                }
-                Some(Extension::DetachOtherClients) => {
-                    let own = client.or(self.clients.last_typist()).ok_or(Error::NoClient)?;
-                    self.detach_clients(own, |id| id != own);
-                }
-                Some(extension) => self.root_action(client, extension)?,
-                None => return self.session_op(client, op, pane),
-            },
+            Action::Session(op) => return self.session_op(client, op, pane),
             Action::SendLeader => {
                 let leader = self.settings.keymap().leader().ok_or("there is no leader key")?;
                 self.update_pane(pane?, |pane| pane.act(&Action::SendKeys(vec![leader])))??;
@@ -514,6 +501,24 @@ impl Session {
                 }
                 let client = client.or(self.clients.last_typist()).ok_or(Error::NoClient)?;
                 self.switch_client(client, name, CreateMode::New);
+            }
+            SessionOp::RootView => {
+                let wake = self.event_loop.waker();
+                self.root.start(client, wake, &self.clients, &mut self.chrome)?;
+            }
+            SessionOp::EndRootView => {
+                self.root.end();
+                self.poll_root();
+            }
+            SessionOp::GoToIncident => self.go_to_incident()?,
+            SessionOp::ClientPicker => {
+                let own = client.or(self.clients.current()).filter(|_| self.clients.has_user());
+                let picker = pickers::clients(own.ok_or(Error::NoClient)?, &self.clients, &self.model);
+                self.chrome.open(picker);
+            }
+            SessionOp::DetachOtherClients => {
+                let own = client.or(self.clients.last_typist()).ok_or(Error::NoClient)?;
+                self.detach_clients(own, |id| id != own);
             }
         }
         Ok(String::new())

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use qd_mux::{Action, Extension, KeyOutcome, Mode, PaneId, PluginOp, Verb};
+use qd_mux::{Action, KeyOutcome, Mode, PaneId, PluginOp, SessionOp, Verb};
 use qd_proto::{Attach, AttachMode, CallerEnvironment, ClientMsg, CreateMode, Purpose, ServerMsg};
 use qd_recorder::Query;
 use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, Mods, MouseEvent, MouseKind};
@@ -434,7 +434,7 @@ impl Session {
                 self.cover_focused(list)
             }
             _ if dead && root::is_root_key(key, id, &self.panes) => {
-                self.run_actions(client, &[Extension::RootView.into()])
+                self.run_actions(client, &[SessionOp::RootView.into()])
             }
             _ => self.input_to_synced(id, &InputEvent::Key(*key)),
         }
@@ -460,7 +460,7 @@ impl Session {
             return;
         }
         if root::is_root_key(key, pane, &self.panes) {
-            return self.run_actions(client, &[Extension::RootView.into()]);
+            return self.run_actions(client, &[SessionOp::RootView.into()]);
         }
         let Some(verb) = Verb::of(&key.chord()) else { return };
         let is_live = !self.settings.is_replay() && !self.is_rewound(pane);

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use qd_mux::{
-    Action, Arrange, Extension, Invocation, LaunchMode, OpenRequest, PaneId, PanePosition, PaneSpec, PluginOp,
-    SessionOp, Target,
+    Action, Arrange, Invocation, LaunchMode, OpenRequest, PaneId, PanePosition, PaneSpec, PluginOp, SessionOp, Target,
 };
 use qd_plugin::{Command, PermissionRequest, Plugin, Response};
 use qd_proto::CreateMode;
@@ -290,16 +289,6 @@ impl Session {
         } else {
             vec![self.start_hidden(&spec)?]
         })
-    }
-
-    pub(super) fn root_action(&mut self, client: Option<u32>, action: Extension) -> Result<()> {
-        if action != Extension::EndRootView {
-            let wake = self.event_loop.waker();
-            return self.root.start(client, wake, &self.clients, &mut self.chrome);
-        }
-        self.root.end();
-        self.poll_root();
-        Ok(())
     }
 
     /// Ends a root view that has had no user for too long. Returns when to check again.

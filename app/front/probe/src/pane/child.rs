@@ -260,7 +260,7 @@ impl ProbeChild {
             ChildAction::Start { uses_sudo } => send(ProbeCommand::Start { uses_sudo })?,
             ChildAction::Stop => send(ProbeCommand::Stop)?,
             ChildAction::ShowMessages => cx.show_page("probe messages", messages(&self.state())),
-            ChildAction::StartRootView => cx.emit(PaneEvent::Do(Box::new(qd_mux::Extension::RootView.into()))),
+            ChildAction::StartRootView => cx.emit(PaneEvent::Do(Box::new(qd_mux::SessionOp::RootView.into()))),
             ChildAction::CopySudoCommand => super::copy(&self.sudo_command, cx),
         }
         Ok(())
