@@ -1,6 +1,10 @@
 //! An upgrade carries VMs and filters across, or is refused.
 
-use std::os::unix::fs::PermissionsExt;
+use std::{
+    io::{BufRead, BufReader, Write},
+    os::unix::{fs::PermissionsExt, net::UnixListener},
+    sync::mpsc,
+};
 
 use serde_json::Value;
 
@@ -103,6 +107,34 @@ fn the_next_build_loads_each_configuration_with_the_variables_of_the_server() {
     assert_eq!(refusal.matches("the new build refuses").count(), 2, "{refusal}");
     assert!(refusal.contains("pigeon") && refusal.contains("edge.yaml"), "{refusal}");
     assert_eq!(house.server_pid("main"), server);
+}
+
+#[test]
+fn a_session_from_before_0_3_0_is_refused_even_if_forced() {
+    let house = House::new();
+    let socket = house.socket("old");
+    let directory = socket.parent().unwrap();
+    std::fs::create_dir_all(directory).unwrap();
+    std::fs::set_permissions(directory, PermissionsExt::from_mode(0o700)).unwrap();
+    let listener = UnixListener::bind(&socket).unwrap();
+    let (sender, requests) = mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok).take(2) {
+            stream.write_all(b"QDCK\x03\x00\x050.2.0").unwrap();
+            let mut request = String::new();
+            BufReader::new(&stream).read_line(&mut request).unwrap();
+            sender.send(request).unwrap();
+            stream.write_all(b"ok 1 3 0.2.0\n").unwrap();
+        }
+    });
+    for args in [&["upgrade", "old"][..], &["upgrade", "--force", "old"]] {
+        let error = house.fails(args, 1);
+        assert!(
+            error.contains("old: upgrading from qd 0.2.0 is unsupported") && error.contains("from qd 0.3.0 first"),
+            "{error}"
+        );
+    }
+    assert_eq!(Vec::from_iter(requests), ["QD! who\n"; 2]);
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn upgrade_everywhere(cli: &Cli, mut args: UpgradeArgs) -> Result<(), Failure> {
     if args.names.is_empty() && !means_all {
         return Ok(());
     }
-    upgrade::run(cli.fronts, &args)
+    upgrade::run(&args)
 }
 
 impl Command for ToolCommand {

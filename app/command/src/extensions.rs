@@ -1,10 +1,9 @@
 //! What a front adds to the command line.
 
-use std::{ffi::OsString, path::Path, process::ExitCode};
+use std::{ffi::OsString, process::ExitCode};
 
 use clap::{ArgMatches, Subcommand};
 use qd_pane::{Extension, Fronts, extension};
-use serde_json::Value;
 
 use crate::{Cli, Failure};
 
@@ -135,16 +134,6 @@ extension! {
     RootHandler {
         /// Serves one of them.
         serve: qd_root::helper::HostHandler,
-    }
-}
-
-extension! {
-    /// The query of an engine in a server of the first release, which `qd upgrade` makes.
-    LegacyState {
-        /// The kind of control socket.
-        kind: &'static str,
-        /// Returns the state of the engine at a socket.
-        query: fn(&Path) -> Option<Value>,
     }
 }
 

@@ -24,8 +24,8 @@ pub mod words;
 pub use cli::{Cli, parse_millis, parse_seconds};
 pub use confirm::confirm;
 pub use extensions::{
-    Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, KeyWriter, LegacyState, LocationResolver,
-    RootHandler, ServiceLogLookup, ShortFlag, StoreClient,
+    Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, KeyWriter, LocationResolver, RootHandler,
+    ServiceLogLookup, ShortFlag, StoreClient,
 };
 pub use failure::{EXIT_INCOMPLETE, Failure, ResultExt};
 pub use input::refuse_unused_input;

@@ -10,7 +10,7 @@ mod tasks;
 use qd_command::{
     Check,
     CheckResult::{self, Passed, Warning},
-    Commands, DropIn, LegacyState,
+    Commands, DropIn,
 };
 use qd_pane::{Front, choice::Detector};
 use qd_vm_host::vm::EngineChoice;
@@ -24,7 +24,6 @@ pub const FRONT: Front = Front::new(
         &guests::worker::WORKER,
         &Check::new("kvm", kvm),
         &Detector::new("vm", || EngineChoice::Auto.emulator().ok().map(|_| Vec::new())),
-        &LegacyState::new("vm", legacy_state),
         &tasks::TASKS,
     ],
 );
@@ -40,9 +39,4 @@ fn kvm() -> CheckResult {
             Err(error) => error.to_string(),
         }),
     }
-}
-
-fn legacy_state(socket: &std::path::Path) -> Option<serde_json::Value> {
-    let request = qd_vm_host::client::ask(socket, "GET", "/qd/state", None);
-    cli::runtime().ok()?.block_on(request).ok()
 }

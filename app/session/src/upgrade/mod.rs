@@ -170,9 +170,7 @@ impl Upgrade {
         clients: &Clients,
         chrome: &mut Chrome,
     ) -> String {
-        let force = request.unforced();
-        let is_forced = force.is_some();
-        match force.unwrap_or(request) {
+        match request {
             Control::Who => {
                 let (pid, build) = (std::process::id(), env!("CARGO_PKG_VERSION"));
                 let refused = if self.was_refused { " refused" } else { "" };
@@ -181,14 +179,16 @@ impl Upgrade {
             Control::Upgrade { .. } if self.draining.is_some() || *state != RunState::Running => {
                 "no an upgrade is already in progress".to_owned()
             }
-            Control::Upgrade { form, exe } => match self.begin(exe.into(), form, is_forced, model, panes, clients) {
-                Ok(()) => {
-                    chrome.broadcast(Level::Info, "upgrading: waiting for requests in flight");
-                    "ok".to_owned()
+            Control::Upgrade { form, exe, is_forced } => {
+                match self.begin(exe.into(), form, is_forced, model, panes, clients) {
+                    Ok(()) => {
+                        chrome.broadcast(Level::Info, "upgrading: waiting for requests in flight");
+                        "ok".to_owned()
+                    }
+                    Err(reason) => format!("no {reason}"),
                 }
-                Err(reason) => format!("no {reason}"),
-            },
-            request if request == Control::losses() => format!("ok {}", self.losses.join("; ")),
+            }
+            Control::Losses => format!("ok {}", self.losses.join("; ")),
             Control::Unknown(line) => {
                 let line: String = line.chars().filter(|c| !c.is_control()).take(60).collect();
                 format!("no this build does not know \u{201c}{line}\u{201d}")
@@ -307,6 +307,7 @@ mod tests {
         let request = || Control::Upgrade {
             form: None,
             exe: "/bin/sh".into(),
+            is_forced: false,
         };
         assert!(send(request(), RunState::Running).starts_with("no the session's holder process has exited"));
         assert_eq!(

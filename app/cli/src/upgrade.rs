@@ -1,7 +1,5 @@
 //! `qd upgrade`: moves running sessions to a new build, whichever protocol version they use.
 
-mod legacy;
-
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::net::UnixStream,
@@ -22,6 +20,8 @@ use crate::cli::UpgradeArgs;
 
 /// How long draining, copying VMs and starting the next server may take.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The prefixes of the versions whose sessions must be upgraded to 0.3.0 first.
+const UNSUPPORTED_SERIES: [&str; 2] = ["0.1.", "0.2."];
 
 struct ServerInfo {
     pid: u32,
@@ -75,7 +75,7 @@ fn server_info(dir: &SocketDir, name: &str) -> Result<ServerInfo, Failure> {
     })
 }
 
-pub(crate) fn run(fronts: Fronts, a: &UpgradeArgs) -> Result<(), Failure> {
+pub(crate) fn run(a: &UpgradeArgs) -> Result<(), Failure> {
     let dir = session::sockets();
     let names = if a.names.is_empty() {
         dir.names()?
@@ -95,7 +95,7 @@ pub(crate) fn run(fronts: Fronts, a: &UpgradeArgs) -> Result<(), Failure> {
     let mut result = Ok(());
     for name in names {
         // One session that refuses does not hold back the others.
-        if let Err(failure) = upgrade(fronts, &dir, &name, &exe, form, a) {
+        if let Err(failure) = upgrade(&dir, &name, &exe, form, a) {
             print_stderr(&failure.text);
             result = Err(Failure::new(failure.status, ""));
         }
@@ -110,36 +110,28 @@ pub(crate) fn check_panes(fronts: Fronts, server: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-fn upgrade(
-    fronts: Fronts,
-    dir: &SocketDir,
-    name: &str,
-    exe: &str,
-    form: Option<u8>,
-    args: &UpgradeArgs,
-) -> Result<(), Failure> {
+fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &UpgradeArgs) -> Result<(), Failure> {
     let before = server_info(dir, name)?;
-    let is_legacy = request(dir, name, &Control::losses()).is_err();
+    if UNSUPPORTED_SERIES.iter().any(|series| before.build.starts_with(series)) {
+        return Err(Failure::failed(format!(
+            "{name}: upgrading from qd {} is unsupported: run `qd upgrade` from qd 0.3.0 first, and then from this build",
+            before.build
+        )));
+    }
     if !args.force {
         let refusals = qd_session::refused_by(Path::new(exe), before.pid);
-        let mut blockers = refusals.unwrap_or_else(|error| vec![error.to_string()]);
-        if is_legacy {
-            blockers.extend(legacy::blockers(fronts, dir, name, before.pid)?);
-        }
-        let blockers = blockers.join("; ");
+        let blockers = refusals.unwrap_or_else(|error| vec![error.to_string()]).join("; ");
         if !blockers.is_empty() {
             return Err(Failure::failed(format!(
                 "{name}: upgrade refused: {blockers}; --force upgrades anyway"
             )));
         }
     }
-    let mut message = Control::Upgrade {
+    let message = Control::Upgrade {
         form,
         exe: exe.to_owned(),
+        is_forced: args.force,
     };
-    if args.force && !is_legacy {
-        message = message.forced();
-    }
     request(dir, name, &message)?;
     let end = Instant::now() + UPGRADE_TIMEOUT;
     let now = loop {
@@ -162,7 +154,7 @@ fn upgrade(
         "{name}: served by qd {} (before: {})\n",
         now.build, before.build
     ));
-    match request(dir, name, &Control::losses()) {
+    match request(dir, name, &Control::Losses) {
         Ok(losses) if !losses.is_empty() => Err(Failure::new(u8::from(!args.force), format!("{name}: {losses}"))),
         _ => Ok(()),
     }
