@@ -56,6 +56,8 @@ pub struct TabItem {
     pub activity: bool,
     /// Whether something in it fell silent since it was last shown.
     pub silence: bool,
+    /// Whether an open incident concerns one of its panes.
+    pub has_incident: bool,
 }
 
 /// The tab bar.
@@ -72,21 +74,7 @@ pub struct TabBar<'a> {
 /// The name widths to try, widest first, before tabs are hidden.
 const NAME_WIDTHS: [usize; 4] = [32, 20, 14, 9];
 
-/// A tab with the mark that [`TabItem`] has no field for.
-struct MarkedTab<'a> {
-    item: &'a TabItem,
-    has_incident: bool,
-}
-
-impl std::ops::Deref for MarkedTab<'_> {
-    type Target = TabItem;
-
-    fn deref(&self) -> &TabItem {
-        self.item
-    }
-}
-
-impl MarkedTab<'_> {
+impl TabItem {
     fn marks(&self, theme: &ResolvedTheme) -> [Option<(&'static str, Role)>; 4] {
         let m = theme.marks();
         [
@@ -142,27 +130,13 @@ impl MarkedTab<'_> {
 impl TabBar<'_> {
     /// Draws the bar on the first row of `area` and returns its clickable areas.
     pub fn draw(&self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) -> Vec<Hit> {
-        self.draw_with_incidents(&[], frame, area, theme)
-    }
-
-    /// Like [`TabBar::draw`], and marks the tabs whose [`TabItem::index`] is in `incidents` as failing.
-    pub fn draw_with_incidents(
-        &self,
-        incidents: &[usize],
-        frame: &mut Frame,
-        area: Rect,
-        theme: &ResolvedTheme,
-    ) -> Vec<Hit> {
         let mut hits = Vec::new();
         if area.is_empty() {
             return hits;
         }
         let area = Rect { h: 1, ..area };
         frame.fill(area, theme.blank(Role::BarBackground));
-        let tabs = Vec::from_iter(self.tabs.iter().map(|item| MarkedTab {
-            item,
-            has_incident: incidents.contains(&item.index),
-        }));
+        let tabs = self.tabs;
         let active = tabs.iter().position(|t| t.active).unwrap_or(0);
         let need: usize = tabs.get(active).map_or(0, |t| t.cols(9, theme));
         let mut pen = Pen::new(frame, theme, area, area.y);
@@ -180,7 +154,7 @@ impl TabBar<'_> {
             });
             pen.put(" ", theme.style(Role::BarBackground));
         }
-        let plan = Plan::new(&tabs, active, pen.room().into(), theme);
+        let plan = Plan::new(tabs, active, pen.room().into(), theme);
         let dim = theme.style(Role::TabInactive);
         if let Some(hidden) = plan.range.start.checked_sub(1).filter(|_| pen.room() >= 5) {
             let (text, role) = arrow(Side::Left, &tabs[..=hidden], theme);
@@ -231,7 +205,7 @@ enum Side {
 }
 
 /// Returns the arrow that stands for hidden tabs. The mark of an incident in one of them is on its outer side.
-fn arrow(side: Side, hidden: &[MarkedTab<'_>], theme: &ResolvedTheme) -> (String, Role) {
+fn arrow(side: Side, hidden: &[TabItem], theme: &ResolvedTheme) -> (String, Role) {
     let marks = theme.marks();
     match (side, hidden.iter().any(|tab| tab.has_incident)) {
         _ if hidden.is_empty() => (String::new(), Role::TabInactive),
@@ -249,7 +223,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(tabs: &[MarkedTab<'_>], active: usize, room: usize, theme: &ResolvedTheme) -> Self {
+    fn new(tabs: &[TabItem], active: usize, room: usize, theme: &ResolvedTheme) -> Self {
         for name in NAME_WIDTHS {
             if tabs.iter().map(|t| t.cols(name, theme)).sum::<usize>() <= room {
                 return Self {
@@ -509,6 +483,7 @@ mod tests {
             index,
             name: "service".to_owned(),
             active: index == 5,
+            has_incident: [1, 6].contains(&index),
             ..TabItem::default()
         }));
         let bar = TabBar {
@@ -517,7 +492,7 @@ mod tests {
             right: "",
         };
         let mut frame = Frame::new(qd_tty::Size::new(60, 1));
-        bar.draw_with_incidents(&[1, 6], &mut frame, Rect::new(0, 0, 60, 1), &theme);
+        bar.draw(&mut frame, Rect::new(0, 0, 60, 1), &theme);
         assert_eq!(
             frame.to_text().trim_end(),
             "✗ ‹ 4 service  5 service  6 service ✗  7 service ›"

@@ -32,8 +32,6 @@ pub(crate) struct Bars {
     pub(super) session: String,
     pub(super) title: String,
     pub(super) tabs: Vec<TabItem>,
-    /// The numbers of the tabs that have an incident.
-    pub(super) incident_tabs: Vec<usize>,
     pub(super) mode: &'static str,
     /// The hints, the most useful first. Each one's index selects its actions on a click.
     pub(super) hints: Vec<Hint>,
@@ -78,7 +76,8 @@ pub(crate) fn clients_status(attached: usize, limiters: usize) -> Option<StatusI
     Some(StatusItem { text, role })
 }
 
-fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
+fn tab_items(model: &Model, panes: &Panes, records: &Records) -> Vec<TabItem> {
+    let incident_tabs = records.incident_tabs(model);
     let (active, marks) = (model.active_tab().map(|tab| tab.id), panes.tab_marks(model));
     let item = |(index, tab): (usize, &qd_mux::Tab)| {
         let marks = marks.get(&tab.id).copied().unwrap_or_default();
@@ -93,6 +92,7 @@ fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
             bell: marks.bell,
             activity: marks.activity,
             silence: marks.silence,
+            has_incident: incident_tabs.contains(&tab.id),
         }
     };
     (1..).zip(model.tabs()).map(item).collect()
@@ -121,15 +121,10 @@ impl Bars {
         let rewound = records.rewound_hints(client, model);
         let is_prompting = panes.is_prompting(model);
         let is_menu = !model.mode().is_base() && !matches!(model.mode(), Mode::Copy | Mode::Lock);
-        let incident_tabs = records.incident_tabs(model);
-        let numbered_tabs = (1..).zip(model.tabs());
         let mut bars = Self {
             session: settings.name().to_owned(),
             title: outer_title(settings.name(), model),
-            tabs: tab_items(model, panes),
-            incident_tabs: numbered_tabs
-                .filter_map(|(number, tab)| incident_tabs.contains(&tab.id).then_some(number))
-                .collect(),
+            tabs: tab_items(model, panes, records),
             mode: match (overlay, model.mode()) {
                 (Some(overlay), _) => overlay.mode(),
                 _ if rewound.is_some() => Mode::Nav.word(),

@@ -276,7 +276,7 @@ impl Screen {
         };
         let (frame, theme) = (&mut self.frame, &self.theme);
         let [top, bottom] = [model.tab_bar(), model.bottom_bar()].map(|row| Some(row?.intersect(area)));
-        let tab_hits = top.map(|row| tab_bar.draw_with_incidents(&bars.incident_tabs, frame, row, theme));
+        let tab_hits = top.map(|row| tab_bar.draw(frame, row, theme));
         let hint_hits = bottom.map(|row| hint_bar.draw(frame, row, theme));
         let menu_hits = bars.menu.as_ref().map(|menu| menu.draw(frame, menu_area, theme));
         let hint_hits = self
@@ -349,7 +349,7 @@ impl Screen {
     pub(crate) fn send(&mut self, composed: Composed, client: &mut Client, chrome: &Chrome) -> Connection {
         // A pane that was redrawn has also redrawn its border.
         let toasts = chrome.visible_toasts();
-        toasts.draw_in(&self.toast_rows, &mut self.frame, &self.theme);
+        toasts.draw(&self.toast_rows, &mut self.frame, &self.theme);
         // The screen of a read-only or dormant client may be smaller than the tab, whose own bar is then cut off.
         let own_bar = if self.is_interactive {
             self.is_cropped

@@ -139,17 +139,10 @@ impl Toasts {
         self.items.clear();
     }
 
-    /// Draws them on the two rows above the hint bar of a screen of size `area`.
-    pub fn draw(&self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
-        let bottom = area.bottom() - u16::from(area.h >= 3);
-        let rows = (bottom.saturating_sub(2).max(area.y)..bottom).map(|y| Rect::new(area.x, y, area.w, 1));
-        self.draw_in(&Vec::from_iter(rows), frame, theme);
-    }
-
     /// Draws them on up to two rows, using the second only if the first is too short.
     ///
     /// A long toast continues on the second row. Of several, the newest come first, and the rest are counted.
-    pub fn draw_in(&self, rows: &[Rect], frame: &mut Frame, theme: &ResolvedTheme) {
+    pub fn draw(&self, rows: &[Rect], frame: &mut Frame, theme: &ResolvedTheme) {
         for (row, segments) in rows.iter().zip(self.layout(rows, theme).rows) {
             let mut pen = Pen::new(frame, theme, *row, row.y);
             for segment in segments {
@@ -158,7 +151,7 @@ impl Toasts {
         }
     }
 
-    /// Returns whether [`Toasts::draw_in`] shows every toast in full on these rows.
+    /// Returns whether [`Toasts::draw`] shows every toast in full on these rows.
     #[must_use]
     pub fn fit_in(&self, rows: &[Rect], theme: &ResolvedTheme) -> bool {
         self.layout(rows, theme).is_complete
@@ -295,7 +288,7 @@ mod tests {
         texts.iter().for_each(|text| toasts.push(Level::Info, *text));
         let rows = Vec::from_iter((0..).zip(widths).map(|(y, w)| Rect::new(0, y, *w, 1)));
         let mut frame = Frame::new(Size::new(80, 2));
-        toasts.draw_in(&rows, &mut frame, &theme);
+        toasts.draw(&rows, &mut frame, &theme);
         let lines = [0, 1].map(|y| frame.text(y).replace('\u{258c}', "|").trim_end().to_owned());
         (lines.into(), toasts.fit_in(&rows, &theme))
     }

@@ -14,8 +14,6 @@ pub use resolved::{Glyphs, Marks, ResolvedTheme, to_rat};
 pub(crate) use resolved::{cell, fold, from_rat};
 pub use role::{Role, RoleKind, Surface, UnknownRole};
 
-const MAX_DEPTH: usize = 8;
-
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
         const SHIPPED: &[(&str, &str)] =
@@ -57,9 +55,6 @@ pub struct ThemeError {
     pub help: Option<String>,
 }
 
-/// Returns the file name and text of a parent theme.
-pub type Parents<'a> = dyn Fn(&str) -> Option<(String, String)> + 'a;
-
 /// A style for every role, in true colour, in sixteen colours and without colour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Theme {
@@ -98,37 +93,20 @@ impl Theme {
     /// Parses a theme that may inherit from a built-in one. Its name is the file name without `.toml`. Fails with the
     /// first error in the file, with its line and, for a misspelt name, a suggestion.
     pub fn parse(text: &str, file: &str) -> Result<Self, ThemeError> {
-        Self::parse_with(text, file, &|_| None)
-    }
-
-    /// Like [`Theme::parse`], with more themes to inherit from: `parents` is asked before the shipped ones. Fails like
-    /// [`Theme::parse`], and when themes inherit in a circle.
-    pub fn parse_with(text: &str, file: &str, parents: &Parents<'_>) -> Result<Self, ThemeError> {
         let mut raw = file::read(text, file)?;
         let mut next = raw.inherits.take();
         let mut at = file.to_owned();
-        for depth in 0.. {
-            let Some(parent) = next else { break };
-            let fail = |what: String, help: Option<String>| ThemeError {
-                file: at.clone(),
-                line: parent.line,
-                what,
-                help,
+        while let Some(parent) = next {
+            let Some(parent_text) = Self::builtin_text(&parent.name) else {
+                return Err(ThemeError {
+                    file: at,
+                    line: parent.line,
+                    what: format!("parent theme \u{201c}{}\u{201d} not found", parent.name),
+                    help: file::offer(file::closest(&parent.name, NAMES.iter().copied())),
+                });
             };
-            if depth >= MAX_DEPTH {
-                return Err(fail(
-                    format!("more than {MAX_DEPTH} themes inherit from each other"),
-                    None,
-                ));
-            }
-            let found = parents(&parent.name)
-                .or_else(|| Self::builtin_text(&parent.name).map(|t| (format!("{}.toml", parent.name), t.to_owned())));
-            let Some((parent_file, parent_text)) = found else {
-                let near = file::closest(&parent.name, NAMES.iter().copied());
-                let what = format!("parent theme \u{201c}{}\u{201d} not found", parent.name);
-                return Err(fail(what, file::offer(near)));
-            };
-            let mut parent_raw = file::read(&parent_text, &parent_file)?;
+            let parent_file = format!("{}.toml", parent.name);
+            let mut parent_raw = file::read(parent_text, &parent_file)?;
             next = parent_raw.inherits.take();
             at = parent_file;
             raw.take_missing(parent_raw);

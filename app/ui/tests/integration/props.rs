@@ -171,6 +171,7 @@ proptest! {
                                active in 0usize..30, s in text()) {
         let tabs: Vec<_> = names.iter().enumerate().map(|(i, n)| TabItem {
             index: i + 1, name: n.clone(), active: i == active, bell: i % 3 == 0, activity: i % 2 == 0, silence: i % 5 == 0,
+            has_incident: i % 7 == 0,
         }).collect();
         let hints: Vec<_> = names.iter().enumerate().map(|(i, n)| Hint::new(s.clone(), n.clone(), i)).collect();
         let right: Vec<_> = names.iter().take(4).map(|n| StatusItem { text: n.clone(), role: Role::TextWarn }).collect();
@@ -263,7 +264,10 @@ proptest! {
         for (i, w) in words.iter().enumerate() {
             t.push([Level::Info, Level::Ok, Level::Warn, Level::Error][i % 4], w.clone());
         }
-        check(size, g, |at, f, l| t.draw(at, f, l))?;
+        check(size, g, |at, f, l| {
+            let last_rows = (at.y..at.bottom()).rev().take(2);
+            t.draw(&Vec::from_iter(last_rows.map(|y| Rect::new(at.x, y, at.w, 1))), f, l);
+        })?;
     }
 
     #[test]

@@ -341,23 +341,6 @@ fn a_theme_of_ones_own_changes_what_it_says_and_keeps_the_rest() {
 }
 
 #[test]
-fn themes_that_inherit_in_a_circle_are_refused() {
-    let parents = |name: &str| Some((format!("{name}.toml"), format!("inherits = \"{name}x\"\n")));
-    let e = Theme::parse_with("inherits = \"a\"\n", "me.toml", &parents).unwrap_err();
-    assert!(e.what.contains("inherit from each other"), "{e}");
-    let parents = |name: &str| {
-        (name == "dad").then(|| {
-            (
-                "dad.toml".into(),
-                "inherits = \"nord\"\n[roles]\ntext = \"zzz\"\n".into(),
-            )
-        })
-    };
-    let e = Theme::parse_with("inherits = \"dad\"\n", "me.toml", &parents).unwrap_err();
-    assert_eq!((e.file.as_str(), e.line), ("dad.toml", 3), "{e}");
-}
-
-#[test]
 fn marks_of_states_differ_and_are_one_column_wide() {
     let theme = Theme::builtin("mono").unwrap();
     for glyphs in [Glyphs::Unicode, Glyphs::Ascii] {

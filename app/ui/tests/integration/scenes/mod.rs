@@ -437,5 +437,5 @@ fn toasts(frame: &mut Frame, look: &ResolvedTheme) {
     let border = Rect::new(1, all.h.saturating_sub(2), all.w.saturating_sub(2), 1);
     let bar = Rect::new(11, all.h.saturating_sub(1), all.w.saturating_sub(11), 1);
     frame.fill(bar, look.blank(Role::BarBackground));
-    t.draw_in(&[border, bar], frame, look);
+    t.draw(&[border, bar], frame, look);
 }
