@@ -42,8 +42,9 @@ pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure>
 
 fn check_layout(cli: &Cli) -> Result<(), Failure> {
     let Some(layout) = &cli.layout else { return Ok(()) };
-    let dir = qd_session::layout_dir(&load_config(cli)?.config, &paths().layout_dir());
-    qd_session::check_layout(cli.fronts, Some(layout), &dir)
+    let loaded = load_config(cli)?;
+    let dir = qd_session::layout_dir(&loaded.config, &paths().layout_dir());
+    qd_session::check_layout(cli.fronts, Some(layout), &dir, &loaded)
         .map(drop)
         .map_err(Failure::usage)
 }

@@ -74,12 +74,12 @@ fn options_help() -> String {
 }
 
 /// Checks that the theme, layout or shell that an option names exists. The session would fall back to a default.
-fn check_exists(cli: &Cli, config: &qd_config::Config, option: &str, value: &str) -> Result<(), Refused> {
+fn check_exists(cli: &Cli, loaded: &qd_config::LoadedConfig, option: &str, value: &str) -> Result<(), Refused> {
     match option {
-        "theme" | "theme-light" | "theme-dark" => qd_session::configured_theme(config, value).map(drop)?,
+        "theme" | "theme-light" | "theme-dark" => qd_session::configured_theme(&loaded.config, value).map(drop)?,
         "default-layout" => {
-            let default = session::paths().layout_dir();
-            qd_session::check_layout(cli.fronts, Some(value), &qd_session::layout_dir(config, &default))?;
+            let dir = qd_session::layout_dir(&loaded.config, &session::paths().layout_dir());
+            qd_session::check_layout(cli.fronts, Some(value), &dir, loaded)?;
         }
         "default-shell" if value.contains('/') && !qd_os::path::expand(value).exists() => {
             return Err(Refused(format!("{value} does not exist")));
@@ -124,9 +124,9 @@ pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Fail
         )));
     }
     cli.options = Some(text);
-    let config = connect::load_config(&cli)?.config;
+    let loaded = connect::load_config(&cli)?;
     for (name, value) in given {
-        check_exists(&cli, &config, name, value).map_err(|error| Failure::usage(format!("--{name}: {error}")))?;
+        check_exists(&cli, &loaded, name, value).map_err(|error| Failure::usage(format!("--{name}: {error}")))?;
     }
     connect::open(&cli)
 }

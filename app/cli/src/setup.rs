@@ -89,7 +89,7 @@ fn check(cli: &Cli, file: &std::path::Path) -> Result<(), Failure> {
         }
     }
     let layout = cli.layout.as_deref().or(config.default_layout.as_deref());
-    match qd_session::check_layout_with_config(cli.fronts, layout, &layouts, &loaded) {
+    match qd_session::check_layout(cli.fronts, layout, &layouts, &loaded) {
         Ok(warnings) => findings.extend(warnings),
         Err(text) => {
             has_errors = true;

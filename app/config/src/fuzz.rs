@@ -23,7 +23,7 @@ pub fn config(bytes: &[u8]) {
 /// Reads any bytes as a layout; what is printed of the result must read back as the same.
 pub fn layout(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let loaded = layout::load_layout(&text, "fuzz");
+    let loaded = layout::load_layout(&text, "fuzz", &crate::PluginConfig::default());
     for finding in &loaded.diagnostics {
         assert!(!finding.render(&text).is_empty(), "a finding that shows nothing");
     }

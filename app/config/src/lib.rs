@@ -31,8 +31,7 @@ pub use diagnostic::{Diagnostic, Severity};
 pub use dump::dump;
 pub use hooks::{EVENTS, Hook};
 pub use layout::{
-    LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_arrangements_with_plugins, load_layout,
-    load_layout_with_plugins, parse_layout, write_layout,
+    LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_layout, parse_layout, write_layout,
 };
 pub use logs::{LogConfig, LogFormat, LogSource};
 pub use options::{Config, Hints, Toggle, options};
@@ -45,12 +44,14 @@ pub use write::option_line;
 use diagnostic::{Report, did_you_mean};
 
 /// The result of loading a configuration file.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct LoadedConfig {
     /// The effective options.
     pub config: Config,
     /// The effective key bindings.
     pub keymap: Keymap,
+    /// The plugin aliases and background plugins.
+    pub plugins: PluginConfig,
     /// Errors and warnings, in file order.
     pub diagnostics: Vec<Diagnostic>,
     /// The file's text, for [`Diagnostic::render`]; empty when there is no file.
@@ -134,6 +135,7 @@ pub fn parse_bytes(bytes: &[u8], file: &str) -> LoadedConfig {
             privacy::fail_closed(&mut defaults.config, &text, &[]);
             LoadedConfig {
                 diagnostics: report.finish(),
+                plugins: parse(&text, file).plugins,
                 source: text.into_owned(),
                 ..defaults
             }
@@ -201,6 +203,7 @@ pub fn parse(text: &str, file: &str) -> LoadedConfig {
     LoadedConfig {
         config,
         keymap,
+        plugins,
         diagnostics: report.finish(),
         source: text.to_owned(),
     }

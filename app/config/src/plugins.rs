@@ -6,7 +6,7 @@ use qd_mux::PaneSpec;
 
 use crate::{
     diagnostic::Report,
-    tree::{self, Entry, Node, Value},
+    tree::{Entry, Node, Value},
     write::{name, quote},
 };
 
@@ -36,20 +36,14 @@ impl Default for PluginConfig {
 }
 
 impl PluginConfig {
-    /// Reads the plugin settings of a configuration, whose errors [`crate::parse`] reports. Relative `file:` locations
-    /// start at `base_dir`. A layout gets a warning for each location that is not `is_installed`.
+    /// Returns these settings with relative `file:` locations starting at `base_dir`. A layout gets a warning for each
+    /// location that is not `is_installed`.
     #[must_use]
-    pub fn parse(text: &str, base_dir: PathBuf, is_installed: fn(&str) -> bool) -> Self {
-        let mut report = Report::new("", text);
-        let nodes = if NODES.iter().any(|name| text.contains(name)) {
-            tree::parse(text, &mut report)
-        } else {
-            Vec::new()
-        };
+    pub fn located(&self, base_dir: PathBuf, is_installed: fn(&str) -> bool) -> Self {
         Self {
             base_dir,
             is_installed,
-            ..Self::read(&nodes, &mut report)
+            ..self.clone()
         }
     }
 

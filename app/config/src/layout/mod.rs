@@ -26,16 +26,10 @@ pub struct LoadedLayout {
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Parses a layout. `file` is its name in diagnostics. Any error rejects the whole layout; unsupported parts are
-/// skipped with a warning.
+/// Parses a layout, and resolves the locations of its plugins. `file` is its name in diagnostics. Any error rejects the
+/// whole layout; unsupported parts are skipped with a warning.
 #[must_use]
-pub fn load_layout(text: &str, file: &str) -> LoadedLayout {
-    load_layout_with_plugins(text, file, &PluginConfig::default())
-}
-
-/// Like [`load_layout`], and resolves the locations of plugins.
-#[must_use]
-pub fn load_layout_with_plugins(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
+pub fn load_layout(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
     let mut report = Report::new(file, text);
     let nodes = read::parse(text, plugins, &mut report);
     let forbids_saving = read::forbids_saving(&nodes, &mut report);
@@ -47,21 +41,15 @@ pub fn load_layout_with_plugins(text: &str, file: &str, plugins: &PluginConfig) 
     }
 }
 
-/// Like [`load_layout`], but drops the warnings on success. Fails with all diagnostics if any is an error.
+/// Parses a layout without plugin aliases, and drops its warnings. Fails with all diagnostics if any is an error.
 pub fn parse_layout(text: &str, file: &str) -> Result<LayoutSpec, Vec<Diagnostic>> {
-    let loaded = load_layout(text, file);
+    let loaded = load_layout(text, file, &PluginConfig::default());
     loaded.layout.ok_or(loaded.diagnostics)
 }
 
-/// Like [`load_layout`], for zellij's swap layout files (`NAME.swap.kdl`). The result has only arrangements.
+/// Parses one of zellij's swap layout files (`NAME.swap.kdl`). The result has only arrangements.
 #[must_use]
-pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
-    load_arrangements_with_plugins(text, file, &PluginConfig::default())
-}
-
-/// Like [`load_arrangements`], and resolves the locations of plugins.
-#[must_use]
-pub fn load_arrangements_with_plugins(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
+pub fn load_arrangements(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
     let mut report = Report::new(file, text);
     let layout = read::swaps(text, plugins, &mut report);
     let layout = (!report.has_errors()).then_some(layout);

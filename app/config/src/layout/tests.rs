@@ -84,14 +84,14 @@ fn split(axis: Axis, children: Vec<Node>) -> Node {
 }
 
 fn read(text: &str) -> LayoutSpec {
-    let loaded = load_layout(text, "layout.kdl");
+    let loaded = load_layout(text, "layout.kdl", &PluginConfig::default());
     let shown: String = loaded.diagnostics.iter().map(|d| d.render(text)).collect();
     assert!(loaded.diagnostics.is_empty(), "{shown}");
     loaded.layout.unwrap()
 }
 
 fn findings(text: &str) -> String {
-    let loaded = load_layout(text, "layout.kdl");
+    let loaded = load_layout(text, "layout.kdl", &PluginConfig::default());
     loaded
         .diagnostics
         .iter()
@@ -201,7 +201,7 @@ layout {
 }"##;
     assert_eq!(read(bars).tabs[0].root, pane(PaneSpec::default()));
     let welcome = "layout {\n    pane borderless=true {\n        plugin location=\"welcome-screen\"\n    }\n}\n";
-    let loaded = load_layout(welcome, "welcome.kdl");
+    let loaded = load_layout(welcome, "welcome.kdl", &PluginConfig::default());
     let Some(Node::Pane { spec, .. }) = loaded.layout.map(|l| l.tabs[0].root.clone()) else {
         unreachable!()
     };
@@ -232,9 +232,9 @@ fn what_zellij_ships_loads_unmodified() {
         let name = path.to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).unwrap();
         let loaded = if name.ends_with(".swap.kdl") {
-            load_arrangements(&text, &name)
+            load_arrangements(&text, &name, &PluginConfig::default())
         } else {
-            load_layout(&text, &name)
+            load_layout(&text, &name, &PluginConfig::default())
         };
         assert_eq!(errors(&loaded.diagnostics, &text), "", "{name}");
         assert!(loaded.layout.is_some(), "{name}");
@@ -262,7 +262,11 @@ fn panes_without_a_tab_share_one() {
 #[test]
 fn an_option_that_restricts_or_carries_data_is_refused() {
     for option in ["recorder #false", "redact \"ACME\"", "env { STAGE \"test\"; }"] {
-        let loaded = load_layout(&format!("layout {{ pane; }}\n{option}"), "layout.kdl");
+        let loaded = load_layout(
+            &format!("layout {{ pane; }}\n{option}"),
+            "layout.kdl",
+            &PluginConfig::default(),
+        );
         assert!(loaded.layout.is_none(), "{option}");
     }
 }
@@ -273,6 +277,7 @@ fn a_layout_can_only_turn_saving_off() {
         load_layout(
             &format!("layout {{ pane; }}\nsession_serialization {value}"),
             "layout.kdl",
+            &PluginConfig::default(),
         )
     };
     let (off, on) = (load("false"), load("true"));
@@ -293,7 +298,7 @@ layout {
 }
 pane_frames false
 "##;
-    let loaded = load_layout(text, "layout.kdl");
+    let loaded = load_layout(text, "layout.kdl", &PluginConfig::default());
     let Some(Node::Split { children, .. }) = loaded.layout.map(|l| l.tabs[0].root.clone()) else {
         unreachable!()
     };
@@ -308,14 +313,16 @@ pane_frames false
 #[test]
 fn plugin_bars_and_their_configuration_survive_a_dump() {
     let config = r#"plugins { tab-bar location="file:bar.wasm" { left "alias"; right "kept"; }; }"#;
-    let plugins = crate::PluginConfig::parse(config, "/base".into(), |_| true);
+    let plugins = crate::parse(config, "config.kdl")
+        .plugins
+        .located("/base".into(), |_| true);
     let text = r#"layout {
         pane split_direction="vertical" { pane; pane; }
         pane size=1 borderless=true { plugin location="tab-bar" { left "own"; name 3; keys { a "b" c=true; }; }; }
         pane size=1 { plugin location="zellij:status-bar"; }
         floating_panes { pane pinned=true { plugin location="file:/f.wasm" { cwd "/srv"; }; }; }
     }"#;
-    let layout = super::load_layout_with_plugins(text, "f", &plugins).layout.unwrap();
+    let layout = load_layout(text, "f", &plugins).layout.unwrap();
     let Node::Split { children, .. } = &layout.tabs[0].root else {
         unreachable!()
     };
@@ -357,7 +364,7 @@ swap_floating_layout { floating_panes; }
 
 #[test]
 fn arrangements_are_for_numbers_of_panes_without_the_bars() {
-    let loaded = load_arrangements(ARRANGEMENTS, "default.swap.kdl");
+    let loaded = load_arrangements(ARRANGEMENTS, "default.swap.kdl", &PluginConfig::default());
     assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
     let layout = loaded.layout.unwrap();
     let rest = split(Axis::Column, vec![Node::Rest]);
@@ -390,7 +397,12 @@ fn arrangements_are_for_numbers_of_panes_without_the_bars() {
     assert_eq!(layout.swap_floating[1].name, "layout 2");
     let wrong =
         "swap_tiled_layout { pane; }\nswap_floating_layout { tab; }\nswap_tiled_layout { tab max_panes=\"x\"; }";
-    assert_eq!(load_arrangements(wrong, "f").diagnostics.len(), 3);
+    assert_eq!(
+        load_arrangements(wrong, "f", &PluginConfig::default())
+            .diagnostics
+            .len(),
+        3
+    );
 }
 
 #[test]
@@ -571,10 +583,10 @@ proptest! {
     fn a_written_layout_reads_back_as_the_same(
         tabs in prop::collection::vec(any_tab(), 1..4), new_tab in prop::option::of(any_tab()), swaps in any::<bool>(),
     ) {
-        let own = load_arrangements(ARRANGEMENTS, "f").layout.filter(|_| swaps).unwrap_or_default();
+        let own = load_arrangements(ARRANGEMENTS, "f", &PluginConfig::default()).layout.filter(|_| swaps).unwrap_or_default();
         let layout = LayoutSpec { tabs, new_tab, ..own };
         let text = write_layout(&layout);
-        let loaded = load_layout(&text, "written");
+        let loaded = load_layout(&text, "written", &PluginConfig::default());
         prop_assert!(loaded.diagnostics.is_empty(), "{}\n{:?}", text, loaded.diagnostics);
         prop_assert_eq!(loaded.layout.unwrap(), layout, "{}", text);
     }

@@ -176,7 +176,7 @@ impl Persistence {
             None
         });
         let saved = newest.filter(|saved| is_requested || !saved.ended)?;
-        let Some(layout) = qd_config::load_layout(&saved.layout, "the session before").layout else {
+        let Ok(layout) = qd_config::parse_layout(&saved.layout, "the session before") else {
             chrome.report(Level::Error, "cannot restore the saved session: its layout is invalid");
             return None;
         };

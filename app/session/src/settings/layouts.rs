@@ -29,12 +29,7 @@ pub fn layout_dir(config: &Config, default: &Path) -> PathBuf {
 }
 
 /// Checks that a layout can be opened, and returns its warnings. Fails when the layout does not exist or is invalid.
-pub fn check_layout(fronts: Fronts, name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
-    check_layout_with_config(fronts, name, dir, &qd_config::parse("", ""))
-}
-
-/// Like [`check_layout`], with the plugin aliases of a configuration.
-pub fn check_layout_with_config(
+pub fn check_layout(
     fronts: Fronts,
     name: Option<&str>,
     dir: &Path,
@@ -49,11 +44,9 @@ pub fn check_layout_with_config(
 pub(super) fn plugin_config(fronts: Fronts, loaded: &LoadedConfig, cwd: Option<PathBuf>) -> PluginConfig {
     let base_dir = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or_default();
     let has_plugins = fronts.kind(qd_mux::PaneSpec::PLUGIN).is_some();
-    PluginConfig::parse(
-        &loaded.source,
-        base_dir,
-        if has_plugins { is_installed } else { |_| false },
-    )
+    loaded
+        .plugins
+        .located(base_dir, if has_plugins { is_installed } else { |_| false })
 }
 
 /// Finds a layout by path, in the user's directory or among the built-in ones. Built-in layouts omit the panes of
@@ -114,7 +107,7 @@ fn with_arrangements(found: &mut FoundLayout, layout: &Path, plugins: &PluginCon
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(format!("cannot read the layouts in {}: {e}", file.display()).into()),
     };
-    let loaded = qd_config::load_arrangements_with_plugins(&text, &file.to_string_lossy(), plugins);
+    let loaded = qd_config::load_arrangements(&text, &file.to_string_lossy(), plugins);
     let findings = loaded.diagnostics.iter().map(|d| d.render(&text));
     let Some(more) = loaded.layout else {
         return Err(findings.collect::<Vec<_>>().join("\n").into());
@@ -127,7 +120,7 @@ fn with_arrangements(found: &mut FoundLayout, layout: &Path, plugins: &PluginCon
 
 /// Parses a layout and returns it with its warnings.
 pub(super) fn parse_layout(text: &str, file: &str, plugins: &PluginConfig) -> Result<FoundLayout> {
-    let loaded = qd_config::load_layout_with_plugins(text, file, plugins);
+    let loaded = qd_config::load_layout(text, file, plugins);
     match loaded.layout {
         Some(layout) => Ok(FoundLayout {
             layout,

@@ -30,7 +30,7 @@ use crate::{
 };
 use layouts::{FoundLayout, find_layout, parse_layout, plugin_config};
 pub(crate) use layouts::{MAX_FILE_BYTES, is_installed};
-pub use layouts::{check_layout, check_layout_with_config, layout_dir};
+pub use layouts::{check_layout, layout_dir};
 pub use options::{Options, RestorePolicy, TestPanes, Welcome};
 pub(crate) use paths::{INPUT_SETTINGS, expand_spec, is_path_setting};
 pub use themes::{configured_theme, find_theme, theme_dir};
