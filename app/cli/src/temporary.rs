@@ -100,13 +100,13 @@ pub(crate) fn run_tool(cli: &Cli, spec: PaneSpec) -> Result<(), Failure> {
     };
     let avoid_hung =
         |server: &mut Command| _ = server.envs(hung_variables.iter().map(|name| (name, mounts::NO_DIRECTORY)));
-    let spec = Box::new(spec);
+    let kind = TemporarySession::Tool {
+        spec: Box::new(spec),
+        unrecorded_notice: dir.as_ref().err().cloned(),
+    };
     match dir {
-        Ok(dir) => run(&cli, "qd", dir.path(), &TemporarySession::Tool(spec), avoid_hung),
-        Err(notice) => {
-            let kind = TemporarySession::UnrecordedTool { spec, notice };
-            run_at(&cli, "qd", &Storage::without_directory(), &kind, avoid_hung)
-        }
+        Ok(dir) => run(&cli, "qd", dir.path(), &kind, avoid_hung),
+        Err(_) => run_at(&cli, "qd", &Storage::without_directory(), &kind, avoid_hung),
     }
 }
 

@@ -38,6 +38,9 @@ pub enum Purpose {
         /// The pane that the caller runs in, if any.
         from_pane: Option<u32>,
     },
+    /// Set the line of the demo's guide, in which backticks enclose keys. The demo sends it only to the server that it
+    /// has started, so servers of 0.3.0 need not know it.
+    Guide(String),
 }
 
 /// A subscription to session events.

@@ -36,7 +36,7 @@ pub use settings::{
     OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme, find_theme,
     layout_dir, theme_dir,
 };
-pub use temporary::{GUIDE_REQUEST, PaletteEntry, TemporarySession, VIEW_VARIABLE};
+pub use temporary::{PaletteEntry, TemporarySession, VIEW_VARIABLE};
 pub use upgrade::{
     HANDOVER_FORMAT, handover_formats,
     preflight::{PreflightError, check_panes, refused_by},

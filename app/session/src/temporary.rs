@@ -5,9 +5,6 @@ use qd_mux::PaneSpec;
 
 /// The variable by which a client reports that it attaches for the view that it has just opened.
 pub const VIEW_VARIABLE: &str = "QD_VIEW";
-/// The first word of the request that sets the guide of a [`TemporarySession::GuidedConsole`]. One line of
-/// text follows, in which backticks enclose keys. It is no action.
-pub const GUIDE_REQUEST: &str = "\0guide";
 
 /// The recording of a temporary session is usually in memory.
 const MAX_RECORDING_BYTES: usize = 32 << 20;
@@ -15,19 +12,16 @@ const MAX_RECORDING_BYTES: usize = 32 << 20;
 /// A session without a holder, which is never saved and ends when its client leaves.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub enum TemporarySession {
-    /// One view without a tab bar. Its programs are not told of the session.
-    Tool(Box<PaneSpec>),
-    /// A console with the layout of the options. It also ends with its first pane.
-    Console,
-    /// A console with a row for [`GUIDE_REQUEST`], and further entries in its palette.
-    GuidedConsole(Vec<PaletteEntry>),
-    /// A tool that stores nothing.
-    UnrecordedTool {
-        /// Its view.
+    /// One view without a tab bar. Its programs do not get the session's name.
+    Tool {
+        /// The view.
         spec: Box<PaneSpec>,
-        /// The message that gives the user the reason.
-        notice: String,
+        /// The message with the reason why nothing is recorded, if that is so.
+        unrecorded_notice: Option<String>,
     },
+    /// A console with the layout of the options, a row for [`qd_proto::Purpose::Guide`], and further entries in its
+    /// palette. It also ends with its first pane.
+    GuidedConsole(Vec<PaletteEntry>),
 }
 
 /// An entry that the command of a temporary console adds to the palette.
@@ -53,8 +47,8 @@ impl TemporarySession {
     /// Returns why nothing is recorded, if that is so.
     pub(crate) fn notice(&self) -> Option<&str> {
         match self {
-            Self::UnrecordedTool { notice, .. } => Some(notice),
-            Self::Tool(_) | Self::Console | Self::GuidedConsole(_) => None,
+            Self::Tool { unrecorded_notice, .. } => unrecorded_notice.as_deref(),
+            Self::GuidedConsole(_) => None,
         }
     }
 }

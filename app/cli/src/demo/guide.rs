@@ -8,7 +8,6 @@ use std::{
 
 use qd_command::{Cli, Failure, session::current_session};
 use qd_proto::{ActionRequest, Purpose, ServerMsg};
-use qd_session::GUIDE_REQUEST;
 use qd_sockets::SocketDir;
 use serde_json::Value;
 
@@ -89,27 +88,25 @@ impl Guide {
 
     /// Updates the session's guide until the sender of `stop` is dropped.
     pub(super) fn run(&self, sockets: &SocketDir, progress: &Progress, stop: &Receiver<()>) {
-        let request = |words: &[&str]| {
-            let request = ActionRequest {
-                words: words.iter().map(|word| (*word).to_owned()).collect(),
-                cwd: None,
-                from_pane: None,
-            };
-            match sockets.ask(SESSION, Purpose::Action(request)) {
-                Ok(ServerMsg::Action(reply)) if reply.status == 0 => Some(reply.output),
-                _ => None,
-            }
+        let request = |purpose: Purpose| match sockets.ask(SESSION, purpose) {
+            Ok(ServerMsg::Action(reply)) if reply.status == 0 => Some(reply.output),
+            _ => None,
         };
+        let list_panes = Purpose::Action(ActionRequest {
+            words: vec!["list-panes".to_owned(), "--json".to_owned()],
+            cwd: None,
+            from_pane: None,
+        });
         let mut shown = String::new();
         let mut has_seen_log = false;
         while stop.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let listed = request(&["list-panes", "--json"]).unwrap_or_default();
+            let listed = request(list_panes.clone()).unwrap_or_default();
             let rows: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
             let panes = Vec::from_iter(rows.iter().map(ListedPane::from_json));
             let phase = progress.phase();
             has_seen_log |= phase == Phase::Failing && is_in_shop_log(&panes);
             let text = self.text(phase, &panes, has_seen_log);
-            if text != shown && request(&[GUIDE_REQUEST, &text]).is_some() {
+            if text != shown && request(Purpose::Guide(text.clone())).is_some() {
                 shown = text;
             }
         }

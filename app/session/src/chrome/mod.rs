@@ -43,7 +43,7 @@ pub(crate) struct Chrome {
     parked: BTreeMap<u32, ClientChrome>,
     messages: Messages,
     tour: Option<tour::Tour>,
-    /// The text of the last [`crate::GUIDE_REQUEST`].
+    /// The text of the last [`qd_proto::Purpose::Guide`].
     guide: String,
     /// The status line's text about the last recovery, and when that was reported.
     recovery_notice: Option<(String, Instant)>,

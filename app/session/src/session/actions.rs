@@ -102,12 +102,6 @@ impl Session {
         {
             return Some(invocation::reply(self.records.add_from_command(event, body, fields)));
         }
-        if let [first, text] = &*request.words
-            && first == crate::GUIDE_REQUEST
-        {
-            self.chrome.set_guide(text);
-            return Some(invocation::reply(Ok(String::new())));
-        }
         if request.words == [qd_pane::service::FLUSH_REQUEST] {
             self.event_loop.set_task(self.records.flush());
             self.finish_action(Some(client));

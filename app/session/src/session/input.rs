@@ -175,6 +175,10 @@ impl Session {
                 self.clients.update_variables(id, &variables, &self.settings);
                 ServerMsg::Action(reply(Ok(String::new())))
             }
+            Purpose::Guide(text) => {
+                self.chrome.set_guide(&text);
+                ServerMsg::Action(reply(Ok(String::new())))
+            }
             Purpose::Action(request) => {
                 self.open_layout();
                 let Some(reply) = self.run_request(id, request, caller) else {

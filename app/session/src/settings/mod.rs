@@ -180,8 +180,8 @@ impl Settings {
     /// Returns the view that this session shows as a tool.
     pub(crate) fn tool(&self) -> Option<&PaneSpec> {
         match self.temporary.as_ref()? {
-            TemporarySession::Tool(spec) | TemporarySession::UnrecordedTool { spec, .. } => Some(&**spec),
-            TemporarySession::Console | TemporarySession::GuidedConsole(_) => None,
+            TemporarySession::Tool { spec, .. } => Some(&**spec),
+            TemporarySession::GuidedConsole(_) => None,
         }
     }
 
