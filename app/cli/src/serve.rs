@@ -66,7 +66,7 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         listener: listener.into(),
         lock,
     };
-    match qd_terminal::hold_by_pid(keep, &mut start) {
+    match qd_terminal::hold(keep, &mut start) {
         Ok(qd_terminal::HoldOutcome::Ended) => Ok(()),
         // The server has already logged the cause.
         Ok(qd_terminal::HoldOutcome::Never(_)) => Err(Failure::failed("the session's server did not start")),

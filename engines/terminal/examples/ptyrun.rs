@@ -12,17 +12,18 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let mut args = std::env::args().skip(1);
     let cols = args.next().ok_or("columns are missing")?.parse()?;
     let rows = args.next().ok_or("rows are missing")?.parse()?;
-    let mut t = Terminal::spawn(&SpawnSpec {
+    let spec = SpawnSpec {
         command: args.collect(),
         cwd: std::env::current_dir().ok(),
         env: Vec::new(),
         env_remove: Vec::new(),
         size: Size::new(cols, rows),
         scrollback: ScrollbackLimits::default(),
-    })?;
+    };
+    let mut t = Terminal::spawn(&spec, &spec.resolve()?)?;
     while let Some(fd) = t.fd() {
         poll(&mut [PollFd::new(&fd, PollFlags::IN)], None)?;
-        t.read_turn(65_536)?;
+        t.read_turn(65_536, &mut |_| {})?;
         t.flush()?;
         t.take_events();
     }

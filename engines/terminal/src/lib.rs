@@ -20,9 +20,7 @@ mod vt;
 
 pub use error::{RestoreError, SearchError, TerminalError};
 pub use event::{Modes, MouseEncoding, MouseTracking, Palette, Progress, Rgb, Scheme, VtEvent};
-pub use holder::{
-    Handshake, HoldOutcome, InheritedState, InheritedTerminal, Link, LinkError, SessionFds, hold, hold_by_pid,
-};
+pub use holder::{Handshake, HoldOutcome, InheritedState, InheritedTerminal, Link, LinkError, SessionFds, hold};
 pub use keys::{KeyModes, ModifyOtherKeys, encode_key};
 pub use mouse::encode_mouse;
 pub use program::ResolvedProgram;

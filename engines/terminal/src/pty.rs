@@ -170,14 +170,10 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Starts a child on a new PTY, as a session leader with the PTY as its controlling terminal.
+    /// Starts a child on a new PTY, as a session leader with the PTY as its controlling terminal. `resolved` comes from
+    /// [`SpawnSpec::resolve`], so this waits for no file system.
     /// Fails if no PTY is available or the program cannot be run.
-    pub fn spawn(spec: &SpawnSpec) -> Result<Self, TerminalError> {
-        Self::spawn_resolved(spec, &spec.resolve()?)
-    }
-
-    /// Like [`Terminal::spawn`], without waiting for a file system.
-    pub fn spawn_resolved(spec: &SpawnSpec, resolved: &ResolvedProgram) -> Result<Self, TerminalError> {
+    pub fn spawn(spec: &SpawnSpec, resolved: &ResolvedProgram) -> Result<Self, TerminalError> {
         let (master, pid) = open(spec, resolved)?;
         Ok(Self::new(Vt::new(size_of(spec), spec.scrollback), master, pid))
     }
@@ -185,25 +181,11 @@ impl Terminal {
     /// Like [`Terminal::spawn`], but through the holder, so that the child and its output outlive this process. `meta`
     /// is returned later in [`crate::InheritedTerminal`].
     /// Fails if no PTY is available, the program cannot be run, or the holder is gone.
-    pub fn spawn_held(link: &Link, meta: u32, spec: &SpawnSpec) -> Result<Self, TerminalError> {
-        Self::spawn_through(link, meta, spec, None)
-    }
-
-    /// Like [`Terminal::spawn_held`], but neither this process nor the holder waits for a file system.
-    pub fn spawn_held_resolved(
+    pub fn spawn_held(
         link: &Link,
         meta: u32,
         spec: &SpawnSpec,
         resolved: &ResolvedProgram,
-    ) -> Result<Self, TerminalError> {
-        Self::spawn_through(link, meta, spec, Some(resolved.clone()))
-    }
-
-    fn spawn_through(
-        link: &Link,
-        meta: u32,
-        spec: &SpawnSpec,
-        resolved: Option<ResolvedProgram>,
     ) -> Result<Self, TerminalError> {
         let (key, pid, master, store) = link.spawn(meta, spec, resolved)?;
         let size = size_of(spec);
@@ -311,18 +293,8 @@ impl Terminal {
     }
 
     /// Reads and parses output until the PTY is drained or `budget` bytes are read. Sends the replies to any queries.
-    /// Fails on a read error other than EOF.
-    pub fn read_turn(&mut self, budget: usize) -> Result<ReadOutcome, TerminalError> {
-        self.read_turn_with(budget, &mut |_| {})
-    }
-
-    /// Like [`Terminal::read_turn`], but also passes the output to `on_output` after the emulator has processed it.
-    /// Fails on a read error other than EOF.
-    pub fn read_turn_with(
-        &mut self,
-        budget: usize,
-        on_output: &mut dyn FnMut(&[u8]),
-    ) -> Result<ReadOutcome, TerminalError> {
+    /// `on_output` receives the output after the emulator has processed it. Fails on a read error other than EOF.
+    pub fn read_turn(&mut self, budget: usize, on_output: &mut dyn FnMut(&[u8])) -> Result<ReadOutcome, TerminalError> {
         let Some(master) = self.master.as_ref() else {
             return Ok(ReadOutcome {
                 bytes: 0,

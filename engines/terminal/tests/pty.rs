@@ -21,8 +21,12 @@ fn spec(command: &[&str]) -> SpawnSpec {
     }
 }
 
+fn spawn(spec: &SpawnSpec) -> Result<Terminal, TerminalError> {
+    Terminal::spawn(spec, &spec.resolve()?)
+}
+
 fn sh(script: &str) -> Terminal {
-    Terminal::spawn(&spec(&["sh", "-c", script])).unwrap()
+    spawn(&spec(&["sh", "-c", script])).unwrap()
 }
 
 /// Reads until `done` returns true, or fails after a timeout.
@@ -44,7 +48,7 @@ fn until(t: &mut Terminal, mut done: impl FnMut(&mut Terminal) -> bool) {
                 };
                 let _ = poll(&mut fds, Some(&timeout));
             }
-            t.read_turn(65_536).unwrap();
+            t.read_turn(65_536, &mut |_| {}).unwrap();
             t.flush().unwrap();
         }
     }
@@ -75,7 +79,7 @@ fn output_and_exit_status() {
     let s = t.try_wait().unwrap();
     assert_eq!((s.code, s.signal), (Some(3), None));
     assert_eq!(t.pid(), None);
-    assert_eq!(t.read_turn(1).unwrap().more, ReadStatus::Eof);
+    assert_eq!(t.read_turn(1, &mut |_| {}).unwrap().more, ReadStatus::Eof);
 }
 
 #[test]
@@ -173,10 +177,10 @@ fn a_flood_is_read_in_turns() {
     // Only a budget of one byte is sure to run out: the reader may keep up with the child.
     let timeout = rustix::time::Timespec { tv_sec: 30, tv_nsec: 0 };
     poll(&mut [PollFd::new(&t.fd().unwrap(), PollFlags::IN)], Some(&timeout)).unwrap();
-    let first = t.read_turn(1).unwrap();
+    let first = t.read_turn(1, &mut |_| {}).unwrap();
     assert_eq!((first.bytes, first.more), (1, ReadStatus::Pending));
     until(&mut t, |t| {
-        let turn = t.read_turn(8192).unwrap();
+        let turn = t.read_turn(8192, &mut |_| {}).unwrap();
         assert!(turn.bytes <= 8192);
         turn.more == ReadStatus::Eof
     });
@@ -189,10 +193,10 @@ fn a_missing_directory_and_a_missing_program() {
     let mut s = spec(&["sh", "-c", "pwd; echo \"[$PWD]\""]);
     s.cwd = Some(PathBuf::from("/no/such/place"));
     s.env = vec![("HOME".to_owned(), "/usr".to_owned())];
-    let mut t = Terminal::spawn(&s).unwrap();
+    let mut t = spawn(&s).unwrap();
     until(&mut t, shows("[/usr]"));
 
-    let fail = |command: &[&str]| Terminal::spawn(&spec(command)).err().unwrap();
+    let fail = |command: &[&str]| spawn(&spec(command)).err().unwrap();
     assert!(matches!(fail(&[]), TerminalError::EmptyCommand));
     let e = fail(&["no-such-program-here"]);
     assert_eq!(
@@ -209,7 +213,7 @@ fn the_environment_is_what_was_asked_for() {
     let mut s = spec(&["sh", "-c", "echo \"<$QD_A|$QD_B|$TMUX>\""]);
     s.env = vec![("QD_A".into(), "1".into()), ("TMUX".into(), String::new())];
     s.env_remove = vec!["QD_B".into()];
-    let mut t = Terminal::spawn(&s).unwrap();
+    let mut t = spawn(&s).unwrap();
     until(&mut t, shows("<1||>"));
 }
 

@@ -53,12 +53,10 @@ pub enum ProcessOwner {
 impl ProcessOwner {
     fn spawn(&self, spec: &SpawnSpec, resolved: &ResolvedProgram) -> Result<Terminal, Refused> {
         match self {
-            Self::Own => Terminal::spawn_resolved(spec, resolved),
-            Self::Holder(link, meta) => match Terminal::spawn_held_resolved(link, *meta, spec, resolved) {
+            Self::Own => Terminal::spawn(spec, resolved),
+            Self::Holder(link, meta) => match Terminal::spawn_held(link, *meta, spec, resolved) {
                 // A session that has lost its holder starts programs itself.
-                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => {
-                    Terminal::spawn_resolved(spec, resolved)
-                }
+                Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => Terminal::spawn(spec, resolved),
                 other => other,
             },
         }
@@ -90,14 +88,8 @@ pub struct TerminalPane {
 }
 
 impl TerminalPane {
-    /// Starts the program of `spec`. Fails when it cannot be started.
-    pub fn spawn(spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Result<Self, Refused> {
-        let resolved = spec.resolve().map_err(refused)?;
-        Self::spawn_resolved(spec, &resolved, options, owner)
-    }
-
-    /// Like [`TerminalPane::spawn`], without waiting for a file system.
-    pub fn spawn_resolved(
+    /// Starts the program of `spec`, whose files are `resolved`. Fails when it cannot be started.
+    pub fn spawn(
         spec: SpawnSpec,
         resolved: &ResolvedProgram,
         options: TerminalOptions,
@@ -202,7 +194,7 @@ impl TerminalPane {
         let (start, cursor) = (self.printed.len(), self.term.vt().cursor_cell());
         let turn = self
             .term
-            .read_turn_with(budget, &mut |bytes| self.printed.extend_from_slice(bytes))
+            .read_turn(budget, &mut |bytes| self.printed.extend_from_slice(bytes))
             .unwrap_or(ReadOutcome {
                 bytes: 0,
                 more: ReadStatus::Eof,

@@ -298,8 +298,7 @@ impl Panes {
             Some(link) if qd_terminal::can_be_held() => ProcessOwner::Holder(link.clone(), id.0),
             _ => ProcessOwner::Own,
         };
-        let mut terminal =
-            TerminalPane::spawn_resolved(found.spawn, &found.resolved, settings.terminal_options(), owner)?;
+        let mut terminal = TerminalPane::spawn(found.spawn, &found.resolved, settings.terminal_options(), owner)?;
         if let Some(notice) = found.notice {
             terminal.show_notice(&notice);
             self.callers.warn(notice);

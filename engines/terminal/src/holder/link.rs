@@ -225,14 +225,18 @@ impl Link {
         &self,
         meta: u32,
         spec: &SpawnSpec,
-        resolved: Option<ResolvedProgram>,
+        resolved: &ResolvedProgram,
     ) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
         let mut exits = self.exits();
         if exits.gone {
             return Err(LinkError::Gone);
         }
-        let spec = spec.clone();
-        send(&self.inner.socket, &ToHolder::Spawn { meta, spec, resolved }, &[])?;
+        let request = ToHolder::Spawn {
+            meta,
+            spec: spec.clone(),
+            resolved: Some(resolved.clone()),
+        };
+        send(&self.inner.socket, &request, &[])?;
         loop {
             match receive(&self.inner.socket, Wait::Yes)? {
                 RecvOutcome::Message(FromHolder::Spawned { key, pid }, fds) => {

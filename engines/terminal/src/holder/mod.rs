@@ -10,4 +10,4 @@ mod process;
 mod wire;
 
 pub use link::{Handshake, InheritedState, InheritedTerminal, Link, LinkError};
-pub use process::{HoldOutcome, SessionFds, hold, hold_by_pid};
+pub use process::{HoldOutcome, SessionFds, hold};

@@ -8,7 +8,6 @@ use std::{
         unix::net::UnixStream,
     },
     path::{Path, PathBuf},
-    process::Child,
     time::{Duration, Instant},
 };
 
@@ -99,22 +98,12 @@ struct Holder {
 }
 
 /// Holds a session's terminals until the session ends. `start` launches a server from the given executable (or the
-/// current one), with the descriptor as its standard input.
+/// current one), with the descriptor as its standard input, and returns its PID. Its first call precedes any signal
+/// handler, so it may fork.
 ///
 /// # Errors
 /// Fails if the holder cannot be set up or the first server cannot be started. Later errors are not fatal.
-pub fn hold(
-    keep: SessionFds,
-    start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>,
-) -> io::Result<HoldOutcome> {
-    hold_by_pid(keep, &mut |exe, link| Ok(Pid::from_child(&start(exe, link)?)))
-}
-
-/// Like [`hold`], with a `start` that returns the child's PID. Its first call precedes any signal handler, so it may fork.
-///
-/// # Errors
-/// As [`hold`].
-pub fn hold_by_pid(keep: SessionFds, start: &mut StartServer<'_>) -> io::Result<HoldOutcome> {
+pub fn hold(keep: SessionFds, start: &mut StartServer<'_>) -> io::Result<HoldOutcome> {
     let (mut children, write) = UnixStream::pair()?;
     children.set_nonblocking(true)?;
     write.set_nonblocking(true)?;
