@@ -104,11 +104,11 @@ async def simulate(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
 
     while line := (await reader.readline()).decode():
         if line.startswith("{ uname"):
-            writer.write(b"Linux\nx86_64\n0\n\n/usr/bin/qd\nqd-collector 0.1.0\n")
+            writer.write(b"Linux\nx86_64\n0\n\n/usr/bin/qd\n")
         elif marker := re.search(r"echo; echo (qd\w+)$", line):
             writer.write(f"\n{marker[1]}\n".encode())
         elif line.endswith("collector serve\n"):
-            send(message="hello", version="0.1.0")
+            send(message="hello", version="0.3.0")
         elif line == '"clock"\n':
             send(message="clock", time=time.time_ns())
         elif line.startswith('{"status"'):

@@ -378,19 +378,29 @@ fn the_collector_is_offered_once_verified_and_cached() {
 }
 
 #[test]
+fn a_qd_from_before_0_3_0_counts_as_none() {
+    let house = with_logs(&["first", "second", "both"]);
+    house.script("hosts/first/bin/qd", "[ $1 = --version ] && echo qd 0.1.0");
+    for host in ["second", "both"] {
+        house.script(&format!("hosts/{host}/bin/qd"), "echo qd-collector 0.2.0");
+    }
+    house.script("hosts/both/.local/bin/qd", &format!("exec {} \"$@\"", qd()));
+    for (host, uses_shell) in [("first", true), ("second", true), ("both", false)] {
+        let (status, _, messages) = run(&house, &["fleet", "logs", host, "~/it's.log", "--count"]);
+        assert_eq!(status, 0, "{messages}");
+        let warning = format!("{host}: read with shell tools: it has no qd");
+        assert_eq!(messages.contains(&warning), uses_shell, "{messages}");
+    }
+}
+
+#[test]
 fn findings_of_other_versions_are_folded() {
-    let house = fleet(&["web1", "new2", "new7", "old", "plain"]);
+    let house = fleet(&["web1", "new2", "new7", "plain"]);
     fake_collector(&house, "new2", &full_disk(97), ":");
     fake_collector(&house, "new7", &full_disk(99), ":");
-    let old =
-        r#"[{"active":true,"rule":"disk-full","subject":"/var","severity":"warn","summary":"/var is 95 % full"}]"#;
-    house.script(
-        "hosts/old/bin/qd",
-        &format!("case $1 in --version) echo qd 0.1.0 ;; host) echo '{old}' ;; *) exit 2 ;; esac"),
-    );
-    let output = house.ok(&["fleet", "findings", "new2", "new7", "old", "--filter", "rule:disk-full"]);
+    let output = house.ok(&["fleet", "findings", "new2", "new7", "--filter", "rule:disk-full"]);
     assert!(
-        output.starts_with("error /var is 95-99 % full on 3: new[2,7],old\n"),
+        output.starts_with("error /var is 97-99 % full on 2: new[2,7]\n"),
         "{output}"
     );
     assert!(!output.contains("No problem"), "{output}");
@@ -434,7 +444,7 @@ fn a_bundle_has_the_facts_of_the_problems_shown() {
     fake_collector(&house, "a3", &status(&json!([])), ":");
     let term = house.term(&["--layout", "single", "fleet", "a[1-3]"], 100, 30);
     term.wait_text("/var is 97-99 % full on 2: a[1-2]");
-    term.wait_text("cannot tell: An older qd");
+    term.wait_text("cannot tell: No facts");
     let mut attempts = 0..;
     until("the problem in a bundle", || {
         let path = house.path().join(format!("{}.qdb", attempts.next()?));

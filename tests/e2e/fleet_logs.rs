@@ -4,11 +4,7 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::{
-    fleet::fleet,
-    harness::{House, qd},
-    logs_services::Program,
-};
+use crate::{fleet::fleet, harness::House, logs_services::Program};
 
 const ZONE: &str = "America/New_York";
 /// A host with a collector, and one with shell tools.
@@ -293,32 +289,6 @@ fn merged_statistics_equal_those_of_all_files() {
     assert_reports(&output, 3, "gone: Connection refused");
     assert_eq!(results(&output, &["host", "count"]).1, [json!(["plain", 100])]);
     assert_reports(&stats("web1", "pth"), 2, "unknown field `pth`");
-}
-
-#[test]
-fn an_older_collector_runs_only_the_queries_that_it_reads_alike() {
-    let (house, directory) = hosts_with_logs("");
-    let script = format!(
-        r#"[ "$2" = serve ] || exec {0} "$@"; sed -u s/needs_typed_fields/later/ | {0} "$@""#,
-        qd()
-    );
-    house.script("hosts/plain/bin/qd", &script);
-    for (flags, count, uses_shell) in [
-        ("--count -f summer", 1, false),
-        ("--count -f status:5xx", 1, true),
-        ("--stats", 11, true),
-    ] {
-        let output = query(
-            &house,
-            &["fleet", "logs", "plain", &directory],
-            &Vec::from_iter(flags.split(' ')),
-        );
-        assert_eq!(results(&output, &["count"]), (0, vec![json!([count])]), "{output:?}");
-        assert_eq!(
-            String::from_utf8_lossy(&output.stderr).contains("shell tools: its qd is older"),
-            uses_shell
-        );
-    }
 }
 
 #[test]

@@ -380,7 +380,7 @@ fn an_older_collector_is_named_and_the_first_answer_stands() {
     fake_collector(
         &house,
         2,
-        &json!({"message": "error", "text": "qd 0.1.0 there cannot serve this request"}),
+        &json!({"message": "error", "text": "qd 0.3.0 there cannot serve this request"}),
     );
     let (status, output, _) = texts(house.run(&["fleet", "why", "h1", "h1", "h2"]));
     assert!(

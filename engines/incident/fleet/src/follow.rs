@@ -22,7 +22,7 @@ pub(crate) struct QueryState {
     pub(crate) reconnects: bool,
     /// Whether the first summary has been delivered.
     pub(crate) has_started: bool,
-    /// The position of a collector, or else of shell tools. An older collector has neither.
+    /// The position of a collector, or else of shell tools.
     pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) reader: Option<Reader>,
     is_disconnected: bool,

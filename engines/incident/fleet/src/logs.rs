@@ -1,10 +1,10 @@
 //! Runs a query on a host's logs.
 
 use qd_fleet_collector::{
-    logs::{Filters, MAX_GROUPS, MAX_NOTES, SUDO_NOTE},
+    logs::{MAX_GROUPS, MAX_NOTES},
     protocol::{
         LogOutput, LogQuery, LogSummary, MAX_ENTRY_BYTES, MAX_ENTRY_SECRETS, MAX_STATS_BYTES, MAX_TEXT_BYTES, Message,
-        REFUSAL, Request, clip,
+        Request, clip,
     },
 };
 use tokio::sync::mpsc::Sender;
@@ -14,12 +14,7 @@ use crate::{
     follow::QueryState,
     link::{Backend, Budget, Collector, Result},
     printable,
-    shell_logs::Reader,
 };
-
-const OLDER_REASON: &str = "its qd is older, and would read this query differently";
-const OLDER_WARNING: &str =
-    "its qd is older, and may miss fields or compare them as text (5xx, 1s, lists, networks): upgrade it";
 
 /// Applies the limits that an honest collector keeps to.
 pub(crate) fn bound(message: &mut Message) {
@@ -93,18 +88,12 @@ impl Host {
             }
         };
         let (mut current, mut notes) = (query.clone(), LogSummary::default());
-        (current.needs_typed_fields, current.has_checkpoints) = (true, state.reconnects);
-        current.needs_extended_filters = Filters::new(query).is_ok_and(|filters| filters.is_extended);
+        current.has_checkpoints = state.reconnects;
         match &state.checkpoint {
             Some(checkpoint) => (current.resume, current.tail, current.limit) = (Some(checkpoint.clone()), None, None),
             None => skip_gap(&mut current, state, &mut notes),
         }
-        match self.query_collector(collector, current, notes, state, results).await {
-            Err(HostError::Request(text)) if text.contains(REFUSAL) => {
-                self.query_older(query.clone(), state, results).await
-            }
-            result => result,
-        }
+        self.query_collector(collector, current, notes, state, results).await
     }
 
     /// Sets what a query takes from this host and this machine.
@@ -121,33 +110,6 @@ impl Host {
         if let LogOutput::Stats(stats) = &mut query.output {
             stats.constants.insert("host".to_owned(), query.host.clone());
         }
-    }
-
-    /// Queries a host whose collector is older. Shell tools replace it if it cannot run the query, or if it may
-    /// return another result and they can copy all of the files.
-    async fn query_older(&self, mut query: LogQuery, state: &mut QueryState, results: &Sender<Message>) -> Result<()> {
-        let has_new_options = !query.settings.is_empty() || query.redaction.is_some();
-        let is_unsupported = matches!(query.output, LogOutput::Stats(_)) || has_new_options;
-        let may_differ = Filters::new(&query).is_ok_and(|filters| filters.uses_fields || filters.is_extended);
-        let ((mut channel, platform), mut listed) = (self.prepare().await?, LogSummary::default());
-        let reader = Reader::new(&mut channel, &query, &mut listed).await?;
-        let fits = reader.can_copy_all(&mut channel, &mut listed).await?;
-        let program = match &platform.program {
-            Ok(program) if !(is_unsupported || may_differ && fits) => program,
-            _ => {
-                return self
-                    .query_with_shell(channel, query, OLDER_REASON, state, results)
-                    .await;
-            }
-        };
-        // It does not report the directories that it cannot enter.
-        let mut notes = LogSummary::default();
-        let is_denied = |text: &String| text.starts_with(SUDO_NOTE) || text.ends_with("permission denied");
-        notes.omissions.extend(listed.omissions.into_iter().filter(is_denied));
-        notes.warnings.extend(may_differ.then(|| OLDER_WARNING.to_owned()));
-        skip_gap(&mut query, state, &mut notes);
-        self.query_collector(Collector::start(channel, program).await?, query, notes, state, results)
-            .await
     }
 
     /// Delivers a collector's results, and adds `notes` to its summary.
@@ -202,7 +164,7 @@ impl Host {
 pub(crate) fn skip_gap(query: &mut LogQuery, state: &mut QueryState, summary: &mut LogSummary) {
     if state.has_started {
         (query.tail, query.now, state.checkpoint) = (Some(0), crate::now(), None);
-        let text = "entries from while the connection was lost are missing: the qd there cannot resume; upgrade it";
+        let text = "entries from while the connection was lost are missing: the query cannot be resumed";
         summary.omissions.push(text.to_owned());
     }
 }

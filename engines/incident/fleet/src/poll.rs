@@ -6,8 +6,7 @@ use std::{
 };
 
 use qd_core::{Severity, Timestamp};
-use qd_fleet_collector::protocol::{Finding, MAX_MESSAGE_BYTES, Message, Request, Status};
-use qd_os::text::shell_quote;
+use qd_fleet_collector::protocol::{MAX_MESSAGE_BYTES, Message, Request, Status};
 
 use crate::{
     Host, HostState, Phase,
@@ -18,8 +17,6 @@ use crate::{
 
 /// The threshold of the host's rule `disk-full`.
 const FULL_PERCENT: f32 = 95.0;
-/// How often an older qd diagnoses its host, which takes seconds.
-const OLD_QD_INTERVAL: Duration = Duration::from_secs(30);
 /// `df -l` leaves out network mounts, which may hang.
 const VITALS: &str = r#"echo "name $(uname -n)"; head -n 1 /proc/stat; grep -E '^Mem(Total|Available):' /proc/meminfo
 grep -E '^[^ ]+ [^ ]+ [^ ]+ ro[, ]' /proc/mounts | sed 's/^/ro /'
@@ -46,8 +43,6 @@ struct Shell {
     clock: ClockEstimate,
     /// The busy and the total CPU time at the last poll.
     cpu: Option<(u64, u64)>,
-    /// The findings of an older qd, unless it failed, and when it was run.
-    diagnosis: Option<(Option<Vec<Finding>>, Instant)>,
 }
 
 /// Adds a reading of the host's clock to the estimate.
@@ -119,42 +114,15 @@ fn parse_vitals(text: &str, last_cpu: &mut Option<(u64, u64)>) -> Status {
     status
 }
 
-/// Parses the output of `qd host findings --json`.
-fn parse_findings(output: &[u8]) -> Option<Vec<Finding>> {
-    let mut all: Vec<serde_json::Map<_, _>> = serde_json::from_slice(output).ok()?;
-    all.retain(|object| object.get("active").is_some_and(|active| *active == true));
-    let convert = |mut object: serde_json::Map<String, serde_json::Value>| {
-        let since = object
-            .remove("since")
-            .and_then(|time| time.as_str()?.parse::<jiff::Timestamp>().ok());
-        let mut finding: Finding = serde_json::from_value(object.into()).ok()?;
-        finding.since = since.and_then(|time| Some(Timestamp(time.as_nanosecond().try_into().ok()?)));
-        Some(finding)
-    };
-    all.into_iter().map(convert).collect()
-}
-
 impl Shell {
-    /// Returns the status, and whether it has the findings of all rules.
-    async fn poll(&mut self, old_qd: Option<&str>) -> Result<(Status, bool)> {
-        let is_due = self
-            .diagnosis
-            .as_ref()
-            .is_none_or(|(_, at)| at.elapsed() > OLD_QD_INTERVAL);
-        if let Some(program) = old_qd.filter(|_| is_due && self.cpu.is_some()) {
-            let script = format!("{} host findings --json", shell_quote(program));
-            let output = self.channel.run(&script, MAX_MESSAGE_BYTES, SETUP_TIMEOUT).await?;
-            self.diagnosis = Some((parse_findings(&output), Instant::now()));
-        }
+    async fn poll(&mut self) -> Result<Status> {
         read_clock(&mut self.channel, &mut self.clock).await?;
         let is_first = self.cpu.is_none();
         let output = self.channel.run(VITALS, MAX_MESSAGE_BYTES, SETUP_TIMEOUT).await?;
         let mut status = parse_vitals(&String::from_utf8_lossy(&output), &mut self.cpu);
         self.cpu.get_or_insert_default();
         status.is_settled = !is_first;
-        let findings = self.diagnosis.as_ref().and_then(|(findings, _)| findings.clone());
-        let is_diagnosed = findings.map(|findings| status.findings = findings).is_some();
-        Ok((status, is_diagnosed))
+        Ok(status)
     }
 }
 
@@ -175,10 +143,10 @@ impl Poller {
                 (*status, &collector.clock)
             }
             Source::Shell(shell) => {
-                let (status, is_diagnosed) = shell.poll(self.platform.old_qd.as_deref()).await?;
-                state.phase = if is_diagnosed { Phase::Up } else { Phase::Basic };
-                state.program = if is_diagnosed { "an older qd" } else { "shell tools" }.to_owned();
-                state.reason = self.platform.program.clone().err().filter(|_| !is_diagnosed);
+                let status = shell.poll().await?;
+                state.phase = Phase::Basic;
+                "shell tools".clone_into(&mut state.program);
+                state.reason = self.platform.program.clone().err();
                 (status, &shell.clock)
             }
         };
@@ -225,7 +193,6 @@ impl Host {
                 channel,
                 clock: ClockEstimate::default(),
                 cpu: None,
-                diagnosis: None,
             }),
         };
         Ok(Poller {
@@ -285,20 +252,5 @@ mod tests {
         );
         let findings = Vec::from_iter(status.findings.iter().map(|it| (it.summary.as_str(), it.severity)));
         assert_eq!(findings, [("/var/my data is 97 % full", Severity::Warn)]);
-    }
-
-    #[test]
-    fn the_findings_of_an_older_qd_are_read() {
-        let output =
-            br#"[{"active":true,"rule":"oom-kill","severity":"error","since":"1970-01-01T00:00:01Z","unit":null,
-            "culprit_pid":7,"ended":null},{"active":false,"rule":"old"}]"#;
-        let [only] = &parse_findings(output).unwrap()[..] else {
-            panic!("not one")
-        };
-        assert_eq!(
-            (&*only.rule, only.culprit_pid, only.since),
-            ("oom-kill", Some(7), Some(Timestamp(1_000_000_000)))
-        );
-        assert_eq!(parse_findings(b""), None);
     }
 }

@@ -53,22 +53,18 @@ impl Host {
     pub async fn search(&self, request: &SearchRequest, lines: &Sender<Vec<u8>>) -> Result<SearchSummary> {
         let (mut channel, platform) = self.prepare().await?;
         let mut summary = SearchSummary::default();
-        let (program, arguments) = match (&platform.program, &platform.old_qd, &request.grep_arguments) {
-            (Ok(program), ..) => (
+        let (program, arguments) = match (&platform.program, &request.grep_arguments) {
+            (Ok(program), _) => (
                 format!("{} {COMMAND} search --no-config", shell_quote(program)),
                 &request.arguments,
             ),
-            (_, Some(program), _) => (
-                format!("{} search --no-config", shell_quote(program)),
-                &request.arguments,
-            ),
-            (Err(reason), _, Some(arguments)) => {
+            (Err(reason), Some(arguments)) => {
                 summary.warning = Some(format!(
                     "searched with grep, which reads hidden and ignored files but not UTF-16: {reason}"
                 ));
                 (GREP.to_owned(), arguments)
             }
-            (Err(reason), ..) => return Err(HostError::Request(reason.clone())),
+            (Err(reason), None) => return Err(HostError::Request(reason.clone())),
         };
         let arguments = arguments.iter().map(|word| shell_quote(word).into_owned());
         let words = Vec::from_iter(arguments.chain(request.paths.iter().map(|path| qd_ssh::quote_glob(path))));

@@ -55,7 +55,7 @@ pub struct HostState {
     pub phase: Phase,
     /// Why it is down or basic.
     pub reason: Option<String>,
-    /// What runs there, such as `qd 0.1.0`.
+    /// What runs there, such as `qd 0.3.0`.
     pub program: String,
     /// Whether that runs as root.
     pub is_root: bool,

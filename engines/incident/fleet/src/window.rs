@@ -9,7 +9,7 @@ use qd_fleet_collector::protocol::{Finding, Message, Request, WindowHeader, limi
 use crate::{
     HostState, Phase,
     link::{Collector, Result, unexpected},
-    problems::released::{SUBJECT_LABEL, condition_from},
+    problems::rendered::{SUBJECT_LABEL, condition_from},
     state::CLOCK_OFFSET,
 };
 
@@ -108,8 +108,7 @@ impl HostState {
             Phase::Up if self.facts.is_some() => return None,
             Phase::Checking if self.facts.is_some() => Coverage::hidden("time", unfinished),
             Phase::Checking => without_facts(unfinished),
-            Phase::Up => without_facts(text!("An older qd does not report what it could check"))
-                .with_remedy(text!("upgrade it there")),
+            Phase::Up => without_facts(text!("No facts were received")),
             Phase::Basic => without_facts(text!("Only disks are checked")),
             Phase::Connecting | Phase::Down => without_facts(text!("Not connected")),
         })

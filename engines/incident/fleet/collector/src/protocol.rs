@@ -62,7 +62,7 @@ pub struct WhyQuery {
     pub until: Option<Timestamp>,
     /// Whether nothing may be sent.
     pub is_passive: bool,
-    /// The limit on GETs of the URL. A collector without this field sends five, and so must refuse the query.
+    /// The limit on GETs of the URL. A collector of 0.3.0 would send five, and so must refuse the query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests: Option<RequestLimit>,
 }
@@ -218,7 +218,7 @@ pub struct Status {
     pub findings: Vec<Finding>,
     /// What could not be seen.
     pub notices: Vec<String>,
-    /// The window of facts behind the findings. Older collectors have none.
+    /// The window of facts behind the findings. There is none before the first sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<WindowHeader>,
 }
@@ -377,12 +377,11 @@ pub struct LogQuery {
     pub zone: String,
     /// The nanoseconds by which the host's clock is ahead. Times are corrected before they are filtered.
     pub clock_offset: i64,
-    /// Whether fields must be compared by their types. Collectors that compare them as text refuse the query.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Ignored. qd 0.3.0 sets it, and an unknown field would be refused.
+    #[serde(skip_serializing)]
     pub needs_typed_fields: bool,
-    /// Whether the query has lists, comparisons with spaces or derived fields. Collectors that would find nothing for
-    /// those refuse it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Ignored, like `needs_typed_fields`.
+    #[serde(skip_serializing)]
     pub needs_extended_filters: bool,
     /// Keys and values for `qd_logs_view::SourceRule::set`, which apply to all logs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -477,6 +476,12 @@ mod tests {
         assert!(request(r#"{"logs":{"paths":["/a"]}}"#).is_ok() && request(r#""clock""#).is_ok());
         assert!(request(r#"{"why":{}}"#).is_ok() && request(r#"{"why":{"later":1}}"#).is_err());
         assert!(request(r#"{"logs":{"later":1}}"#).is_err() && request(r#""later""#).is_err());
+    }
+
+    #[test]
+    fn a_query_of_release_0_3_0_is_accepted() {
+        let query = r#"{"logs":{"needs_typed_fields":true,"needs_extended_filters":true}}"#;
+        assert!(serde_json::from_str::<Request>(query).is_ok());
     }
 
     #[test]

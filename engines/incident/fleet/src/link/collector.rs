@@ -15,6 +15,8 @@ use crate::printable;
 /// The time after which a collector that has not responded counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The prefixes of the versions whose collectors are not used. They would misread some log queries.
+pub(super) const UNSUPPORTED_SERIES: [&str; 2] = ["0.1.", "0.2."];
 
 pub(crate) struct Collector {
     channel: Channel,
@@ -42,6 +44,9 @@ impl Collector {
             return Err(unexpected());
         };
         collector.version = printable(version.as_bytes());
+        if UNSUPPORTED_SERIES.iter().any(|series| version.starts_with(series)) {
+            return Err(HostError::Request(format!("unsupported version {}", collector.version)));
+        }
         for _ in 0..3 {
             collector.call(&Request::Clock).await?;
         }

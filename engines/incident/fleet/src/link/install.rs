@@ -12,7 +12,7 @@ use qd_fleet_collector::{COMMAND, NAME};
 use qd_ssh::Executable;
 use tokio::sync::{Mutex, OnceCell, Semaphore, watch};
 
-use super::{Channel, Host, HostError, Result, SETUP_TIMEOUT, within};
+use super::{Channel, Host, HostError, Result, SETUP_TIMEOUT, collector::UNSUPPORTED_SERIES, within};
 use crate::{QuestionKind, Settings, printable, questions::INSTALL_ID};
 
 const MAX_COPIES: usize = 16;
@@ -25,11 +25,18 @@ const CHUNK_BYTES: usize = 64 << 10;
 const MIN_ROUND_TRIP_TO_COMPRESS: Duration = Duration::from_millis(3);
 /// A busy machine lengthens most round trips, so the shortest of these counts.
 const ROUND_TRIP_SAMPLES: usize = 10;
-/// Prints the platform, and the host's qd with its version. Only a qd that has the collector prints that.
-const EXAMINE: &str = r#"uname -s; uname -m; id -u; if command -v gzip >/dev/null; then echo gzip; else echo; fi
-for p in "$(command -v qd)" "$HOME/.local/bin/qd"; do
-  if [ -f "$p" ] && [ -x "$p" ]; then printf '%s\n' "$p" "$("$p" collector version || "$p" --version)"; break; fi
-done"#;
+
+/// Returns a script that prints the platform, and then the path of the host's qd if that has a supported collector.
+fn examination_script() -> String {
+    let unsupported = UNSUPPORTED_SERIES.map(|series| format!("'{NAME} {series}'*")).join("|");
+    format!(
+        r#"uname -s; uname -m; id -u; if command -v gzip >/dev/null; then echo gzip; else echo; fi
+        for p in "$(command -v qd)" "$HOME/.local/bin/qd"; do
+          [ -f "$p" ] && [ -x "$p" ] || continue
+          case $("$p" {COMMAND} version) in {unsupported}) ;; '{NAME} '*) printf '%s\n' "$p"; break ;; esac
+        done"#
+    )
+}
 
 /// What can run on a host.
 #[derive(Debug, Clone)]
@@ -41,8 +48,6 @@ pub(crate) struct Platform {
     pub(crate) program: std::result::Result<String, String>,
     /// Whether that is the host's own qd.
     pub(crate) is_own: bool,
-    /// The path of a qd from before the collector.
-    pub(crate) old_qd: Option<String>,
     /// Whether a copy of the collector would help.
     pub(crate) needs_copy: bool,
 }
@@ -158,25 +163,18 @@ impl Installer {
 
 impl Host {
     pub(super) async fn examine(&self, channel: &mut Channel) -> Result<Platform> {
-        let output = channel.run(EXAMINE, MAX_RESPONSE_BYTES, SETUP_TIMEOUT).await?;
+        let output = channel
+            .run(&examination_script(), MAX_RESPONSE_BYTES, SETUP_TIMEOUT)
+            .await?;
         let mut lines = output.split(|byte| *byte == b'\n');
-        let [system, architecture, uid, gzip, path, version] = [(); 6].map(|()| lines.next().unwrap_or_default());
+        let [system, architecture, uid, gzip, path] = [(); 5].map(|()| lines.next().unwrap_or_default());
         let path = Some(String::from_utf8_lossy(path).into_owned()).filter(|path| !path.is_empty());
-        let old_qd = path.clone().filter(|_| version.starts_with(b"qd "));
-        let lack = if old_qd.is_some() {
-            "its qd is too old"
-        } else {
-            "it has no qd"
-        };
         let mut platform = Platform {
             architecture: printable(architecture),
             has_gzip: gzip == b"gzip",
             is_root: uid == b"0",
-            program: path
-                .filter(|_| version.starts_with(NAME.as_bytes()))
-                .ok_or_else(String::new),
-            is_own: version.starts_with(NAME.as_bytes()),
-            old_qd,
+            is_own: path.is_some(),
+            program: path.ok_or_else(String::new),
             needs_copy: false,
         };
         let known_failure = self.failures.lock().install.clone();
@@ -198,7 +196,7 @@ impl Host {
                 let cached = channel.run(&script, MAX_RESPONSE_BYTES, SETUP_TIMEOUT).await?;
                 platform.needs_copy = cached.is_empty();
                 let path = Some(String::from_utf8_lossy(&cached).into_owned()).filter(|path| !path.is_empty());
-                path.ok_or_else(|| format!("{lack}, and the collector was not copied"))
+                path.ok_or_else(|| "it has no qd, and the collector was not copied".to_owned())
             }
         };
         Ok(platform)
@@ -233,10 +231,9 @@ impl Host {
             return None;
         }
         let size = Bytes(installer.package(&platform.architecture).ok()?.summary().await.ok()?.1);
-        let lack = if platform.old_qd.is_some() { "an older" } else { "no" };
         let name = &self.target.name;
         let text = format!(
-            "{name} has {lack} qd. Copy the collector ({size}) to ~/.cache/quarterdeck on every host that needs it?"
+            "{name} has no qd. Copy the collector ({size}) to ~/.cache/quarterdeck on every host that needs it?"
         );
         let answer = self
             .shared

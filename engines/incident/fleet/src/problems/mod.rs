@@ -1,7 +1,7 @@
 //! Diagnoses the windows of all hosts together, and folds the diagnoses that are equal.
 
 mod chain;
-pub(crate) mod released;
+pub(crate) mod rendered;
 #[cfg(test)]
 mod tests;
 
@@ -16,7 +16,7 @@ use qd_diagnosis::{Detail, Diagnosis, EntityKind, Role, Step, Text, Window, diag
 use qd_fleet_collector::protocol::{Finding, sanitize_text};
 use qd_ssh::ranges;
 
-use self::released::{CONNECT_FAILURE, SUBJECT_LABEL, is_released, summarise, without_ids};
+use self::rendered::{CONNECT_FAILURE, SUBJECT_LABEL, is_rendered, summarise, without_ids};
 
 /// A finding that one or more hosts have.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,7 +55,7 @@ impl Problem {
 /// Returns the problems of hosts, worst first. The windows of a recording give those that were shown at the time.
 pub fn find_problems(windows: &[Window], clock: &TimeContext) -> Vec<Problem> {
     let mut diagnoses = diagnose(windows).diagnoses;
-    diagnoses.sort_by_key(|it| is_released(&it.cause));
+    diagnoses.sort_by_key(|it| is_rendered(&it.cause));
     // Of two backends with the same fault, only one is ranked first for their caller.
     let spreading = diagnoses.iter().filter(|it| has_remote_effects(it));
     let id = |step: &Step| (step.window, step.condition.rule.clone(), step.condition.key.clone());
@@ -70,7 +70,7 @@ pub fn find_problems(windows: &[Window], clock: &TimeContext) -> Vec<Problem> {
         // A host whose equal fault harms no other is not named as a cause, unless both fail on one address.
         let spreads = cause.condition.rule == CONNECT_FAILURE || spreading.contains(&id(cause));
         let identity = (cause.condition.rule.clone(), subject(cause), spreads);
-        let names = if is_released(cause) {
+        let names = if is_rendered(cause) {
             // Without an entity, it joins the first problem that has its subject.
             keys.get(&identity).cloned().unwrap_or_else(|| vec![identity.1.clone()])
         } else {
@@ -93,7 +93,7 @@ pub fn find_problems(windows: &[Window], clock: &TimeContext) -> Vec<Problem> {
     problems
 }
 
-/// Returns the released field `subject`.
+/// Returns the value of [`Problem::subject`].
 fn subject(cause: &Step) -> String {
     without_ids(cause.condition.labels.get(SUBJECT_LABEL).unwrap_or(&cause.entity.name))
 }
@@ -197,11 +197,11 @@ impl Renderer<'_> {
         }
         let indexes = BTreeSet::from_iter(group.iter().map(|it| it.cause.window));
         let (host_count, hosts, folded) = (indexes.len(), self.host_names(indexes), fold(&group));
-        let has_released = group.iter().any(|it| is_released(&it.cause));
+        let has_rendered = group.iter().any(|it| is_rendered(&it.cause));
         let members = Vec::from_iter(group.into_iter().map(|it| self.finding(it)));
         let mut summary = if !remote.is_empty() {
             self.chain(&folded.cause, &hosts, &remote)
-        } else if has_released {
+        } else if has_rendered {
             summarise(&members)
         } else {
             folded.headline(self.clock)

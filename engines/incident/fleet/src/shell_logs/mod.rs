@@ -241,12 +241,6 @@ impl Reader {
         Ok(files)
     }
 
-    /// Returns whether the files are within the limits of a query.
-    pub(crate) async fn can_copy_all(&self, channel: &mut Channel, summary: &mut LogSummary) -> Result<bool> {
-        let files = self.list(channel, &self.patterns, summary).await?;
-        Ok(files.len() <= MAX_FILES && fair_share(files.iter().map(|file| file.size), MAX_FILE_BYTES) == u64::MAX)
-    }
-
     /// Lists the files, with those that were renamed since the last read and have more lines.
     async fn list_with_rotated(&self, channel: &mut Channel, summary: &mut LogSummary) -> Result<Vec<File>> {
         let mut files = self.list(channel, &self.patterns, summary).await?;

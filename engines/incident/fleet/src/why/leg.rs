@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, Fact, Hop, Window};
 use qd_why::Answer;
 
-use super::released;
+use super::rendered;
 
 /// The time to link the conditions of passive diagnosis grows with the square of their number.
 const MAX_PASSIVE_CONDITIONS: usize = 500;
@@ -17,15 +17,15 @@ pub(super) struct Leg {
     /// The host's answer, without its findings.
     pub(super) answer: Answer,
     /// Whether its facts were made from its findings.
-    pub(super) is_released: bool,
+    pub(super) is_rendered: bool,
 }
 
 impl Leg {
     /// Takes the answer of a host whose clock is `offset` nanoseconds ahead.
     pub(super) fn new(host: &str, mut answer: Answer, offset: i64) -> Self {
-        let is_released = !are_usable(&answer.facts);
-        if is_released {
-            answer.facts = released::windows(&answer);
+        let is_rendered = !are_usable(&answer.facts);
+        if is_rendered {
+            answer.facts = rendered::windows(&answer);
         }
         answer.findings.clear();
         if let Some(address) = answer.next_hop.filter(|address| !has_hop(&answer.facts, *address)) {
@@ -48,7 +48,7 @@ impl Leg {
             host: host.to_owned(),
             address: None,
             answer,
-            is_released,
+            is_rendered,
         }
     }
 

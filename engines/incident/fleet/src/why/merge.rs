@@ -63,7 +63,7 @@ fn listed(windows: &[Window], legs: &[Leg], owners: &[usize], has_target: bool) 
     };
     let mut listed = report.diagnoses;
     listed.retain(|diagnosis| {
-        let is_on_path = diagnosis.cause.strength.is_some() || legs[owners[diagnosis.cause.window]].is_released;
+        let is_on_path = diagnosis.cause.strength.is_some() || legs[owners[diagnosis.cause.window]].is_rendered;
         is_on_path || is_asked_for(diagnosis)
     });
     let has_problem = listed.first().is_some_and(|first| first.severity >= Severity::Warn);
@@ -95,7 +95,7 @@ fn render(diagnosis: &Diagnosis, leg: &Leg, now: Timestamp) -> Finding {
     {
         finding.advice = Some(format!("{ADVICE_LABEL}on {host}: {step}"));
     }
-    if leg.is_released {
+    if leg.is_rendered {
         finding.ended = diagnosis.cause.until;
     }
     finding

@@ -3,7 +3,7 @@
 mod leg;
 mod locate;
 mod merge;
-mod released;
+mod rendered;
 #[cfg(test)]
 mod tests;
 
@@ -221,7 +221,7 @@ fn sent_requests(answer: &Answer) -> u32 {
     requests.fold(0, |sum, sent| sum.saturating_add(sent.count))
 }
 
-/// Returns the limit that a collector must obey, unless the five GETs of an older one are harmless too.
+/// Returns the limit that a collector must obey, unless the five GETs of a 0.3.0 collector are harmless too.
 fn request_limit(question: &Question) -> Option<RequestLimit> {
     let default = question.may_have_side_effect().then_some(RequestLimit::Harmless);
     let limit = question.requests.map(RequestLimit::Count).or(default);

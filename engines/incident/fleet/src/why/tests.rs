@@ -11,8 +11,8 @@ use super::{locate::HostEntry, *};
 
 const DB: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)), 80);
 
-/// Returns the answer of a released collector.
-fn released(outcome: Outcome, times: &[(&str, u64)]) -> Answer {
+/// Returns an answer that has only rendered findings.
+fn rendered(outcome: Outcome, times: &[(&str, u64)]) -> Answer {
     let finding = Finding {
         summary: "slow".into(),
         advice: Some("Next: top".into()),
@@ -99,8 +99,8 @@ fn the_last_cause_decides() {
         (Cause, CannotTell, Cause, "web"),
         (Unexplained, NoProblem, Unexplained, "web"),
     ] {
-        for web in [released(first, &[]), with_facts(first, true)] {
-            for db in [released(second, &[]), with_facts(second, false)] {
+        for web in [rendered(first, &[]), with_facts(first, true)] {
+            for db in [rendered(second, &[]), with_facts(second, false)] {
                 let merged = merge_path(web.clone(), db);
                 let cause = &merged.answer.findings[0];
                 assert_eq!((merged.answer.outcome, &*merged.hosts[0]), (outcome, host));
@@ -115,7 +115,7 @@ fn the_last_cause_decides() {
 }
 
 #[test]
-fn released_findings_keep_their_fields_and_order() {
+fn rendered_findings_keep_their_fields_and_order() {
     let finding = |(rule, severity, ended): (&str, Severity, Option<i64>)| Finding {
         rule: rule.into(),
         subject: "shop.service".into(),
@@ -156,7 +156,7 @@ fn released_findings_keep_their_fields_and_order() {
 #[test]
 fn facts_of_a_later_version_yield_to_the_findings() {
     let mut answer = with_facts(Outcome::Cause, false);
-    answer.findings = released(Outcome::Cause, &[]).findings;
+    answer.findings = rendered(Outcome::Cause, &[]).findings;
     let summary = |answer: &Answer| {
         merge_one(answer.clone(), 0, Answer::default())
             .findings
@@ -180,8 +180,8 @@ fn the_wait_for_a_host_is_counted_once() {
         (&[("pg", 2)], "shop on web 1, other waits for db 7, pg on db 2"),
         (&[], "shop on web 1, 10.0.0.2:80 on db 9"),
     ] {
-        let web = released(Outcome::Cause, &[("shop", 1), ("10.0.0.2:80", 9)]);
-        let times = merge_path(web, released(Outcome::Cause, measured)).answer.times;
+        let web = rendered(Outcome::Cause, &[("shop", 1), ("10.0.0.2:80", 9)]);
+        let times = merge_path(web, rendered(Outcome::Cause, measured)).answer.times;
         let times = times
             .iter()
             .map(|hop| format!("{} {}", hop.name, hop.time.unwrap().as_secs()));
@@ -196,7 +196,7 @@ fn no_problem_needs_every_host_that_was_searched() {
         (vec!["db: down".to_owned()], Outcome::CannotTell),
     ] {
         let merged = merge_one(
-            released(Outcome::NoProblem, &[]),
+            rendered(Outcome::NoProblem, &[]),
             0,
             Answer {
                 gaps,
@@ -209,7 +209,7 @@ fn no_problem_needs_every_host_that_was_searched() {
 
 #[test]
 fn times_move_to_this_clock() {
-    for answer in [released(Outcome::Cause, &[]), with_facts(Outcome::Cause, false)] {
+    for answer in [rendered(Outcome::Cause, &[]), with_facts(Outcome::Cause, false)] {
         let merged = merge_one(answer, -7, Answer::default());
         assert_eq!([merged.end, merged.findings[0].since], [Timestamp(7); 2]);
     }

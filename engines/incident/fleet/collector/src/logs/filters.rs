@@ -3,17 +3,12 @@
 use std::sync::Arc;
 
 use jiff::tz::TimeZone;
-use qd_core::{
-    Fields, Filter, Schema, TimeContext, Timestamp, TypedValue, ValueRef,
-    filter::{Expr, FieldType, TermKind},
-};
+use qd_core::{Fields, Filter, Schema, TimeContext, Timestamp, TypedValue, ValueRef, filter::FieldType};
 use qd_logs_condition::AuditedFilter;
-use qd_logs_view::{
-    Entry, FilterKind, FilterProblem, ObservedFilter, Predicate, REQUEST_FIELDS, SharedPredicate, View, from_filter,
-};
+use qd_logs_view::{Entry, FilterKind, FilterProblem, ObservedFilter, Predicate, SharedPredicate, View, from_filter};
 
 use super::Error;
-use crate::protocol::{LogOutput, LogQuery};
+use crate::protocol::LogQuery;
 
 const HOST: &str = "host";
 
@@ -30,29 +25,8 @@ pub struct Filters {
     pub since: Option<Timestamp>,
     /// Whether any filter has a time bound.
     pub(super) has_bounds: bool,
-    /// Whether the query filters or groups by parsed fields, which versions read differently.
-    pub uses_fields: bool,
-    /// Whether the query has lists, comparisons with spaces or a request's derived fields.
-    pub is_extended: bool,
     /// The time and zone against which the filters were compiled.
     pub(super) now: TimeContext,
-}
-
-fn is_parsed(field: &str) -> bool {
-    schema().get(field).is_none() && field != qd_logs_stats::PATTERN
-}
-
-fn is_derived(field: &str) -> bool {
-    REQUEST_FIELDS.contains(&field)
-}
-
-fn has_field(expr: &Expr, is_wanted: fn(&str) -> bool) -> bool {
-    match expr {
-        Expr::All => false,
-        Expr::And(list) | Expr::Or(list) => list.iter().any(|expr| has_field(expr, is_wanted)),
-        Expr::Not(inner) => has_field(inner, is_wanted),
-        Expr::Term(term) => matches!(&term.kind, TermKind::Field { name, .. } if is_wanted(name)),
-    }
 }
 
 /// A filter that compares the field `host`.
@@ -103,19 +77,12 @@ impl Filters {
             at: query.now,
             zone: zone.unwrap_or(TimeZone::UTC),
         };
-        let groups = match &query.output {
-            LogOutput::Counts(names) => names.as_slice(),
-            LogOutput::Stats(stats) => stats.by.as_slice(),
-            _ => &[],
-        };
         let mut filters = Self {
             predicates: Vec::new(),
             audits: Vec::new(),
             now: now.clone(),
             since: None,
             has_bounds: false,
-            uses_fields: groups.iter().any(|name| is_parsed(name)),
-            is_extended: groups.iter().any(|name| is_derived(name)),
         };
         for (kind, texts) in [(FilterKind::In, &query.filters), (FilterKind::Out, &query.exclusions)] {
             for text in texts {
@@ -143,10 +110,6 @@ impl Filters {
         if !filter.sort().is_empty() || filter.limit().is_some() {
             return Err(invalid("sort: and limit: are unsupported across hosts"));
         }
-        let strict = Filter::checked(text, &schema().with_strict_syntax(), now);
-        let is_read_alike = strict.is_ok_and(|strict| strict.query() == filter.query());
-        self.is_extended |= !is_read_alike || has_field(&filter.query().expr, is_derived);
-        self.uses_fields |= has_field(&filter.query().expr, is_parsed);
         self.has_bounds |= filter.window() != (None, None);
         self.since = self.since.max(filter.window().0.filter(|_| kind == FilterKind::In));
         let has_host = filter.compared_fields().iter().any(|field| field.name == HOST);
@@ -185,41 +148,5 @@ impl Filters {
     /// Returns the probable mistake in a filter that has matched nothing.
     pub(super) fn mistake(&self) -> Option<String> {
         self.audits.iter().find_map(|audit| audit.mistake())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn statistics_by_a_derived_field_are_extended() {
-        for (field, is_extended) in [("route", true), ("client", true), ("status", false)] {
-            let mut stats = qd_logs_stats::StatsQuery::default();
-            stats.by.push(field.to_owned());
-            let query = LogQuery {
-                output: LogOutput::Stats(stats),
-                ..LogQuery::default()
-            };
-            assert_eq!(Filters::new(&query).unwrap().is_extended, is_extended, "{field}");
-        }
-    }
-
-    #[test]
-    fn queries_that_older_collectors_misread_are_extended() {
-        for (text, is_extended) in [
-            ("status:>=500 timeout", false),
-            ("status=500", false),
-            ("status >= 500", true),
-            ("level >= warn", true),
-            ("status:500,502", true),
-            ("-route:/health", true),
-        ] {
-            let query = LogQuery {
-                filters: vec![text.to_owned()],
-                ..LogQuery::default()
-            };
-            assert_eq!(Filters::new(&query).unwrap().is_extended, is_extended, "{text}");
-        }
     }
 }

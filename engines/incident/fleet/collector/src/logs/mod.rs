@@ -28,7 +28,7 @@ pub use resume::gap_note;
 pub use services::SERVICE;
 use sources::Sources;
 pub use sources::{
-    DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, ROTATED_SUFFIX, SUDO_NOTE,
+    DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, ROTATED_SUFFIX,
     is_compressed, is_text, report_denied,
 };
 

@@ -52,7 +52,7 @@ pub const ROTATED_SUFFIX: &str = "[.-][0-9]*";
 /// Directories that are closed on most hosts, and have none of the usual logs.
 const PRIVATE_DIRECTORIES: [&str; 3] = ["/var/log/private", "/var/log/lost+found", "/var/log/journal"];
 /// The start of the note about usual logs that cannot be read.
-pub const SUDO_NOTE: &str = "some logs need sudo, and were not read";
+const SUDO_NOTE: &str = "some logs need sudo, and were not read";
 /// The most files in one query, newest first.
 const MAX_FILES: usize = 256;
 const HEAD_BYTES: usize = 512;

@@ -1,4 +1,5 @@
-//! Reads findings that come without facts, as those of released collectors do. Only this module parses sentences.
+//! Reads findings that come without facts: those of shell tools, those that qd adds itself, and those that it carries over
+//! a collector's restart. Only this module parses sentences.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use qd_host_model::Edge;
 pub(super) const CONNECT_FAILURE: &str = "connect-failure";
 pub(crate) const SUBJECT_LABEL: &str = "subject";
 const UNIT_LABEL: &str = "unit";
-/// Marks a condition whose sentences are rendered already.
+/// Marks a condition whose sentences are rendered already. Recordings and bundles contain it.
 const RENDERED_LABEL: &str = "rendered";
 
-pub(super) fn is_released(step: &Step) -> bool {
+pub(super) fn is_rendered(step: &Step) -> bool {
     step.condition.labels.contains_key(RENDERED_LABEL)
 }
 

@@ -1,4 +1,5 @@
-//! Turns an answer that comes without facts, as that of a released collector does, into windows that render as it.
+//! Turns the findings of an answer into windows that render as them. They stand in for facts that were too large to
+//! send, or that are of a later version.
 
 use std::{collections::BTreeMap, sync::Arc};
 
