@@ -10,6 +10,8 @@ use crate::Refused;
 
 /// The first word of the request for a [`SessionService`]. The service's name follows, and then the abstract socket on
 /// which the command listens. It is no action, so neither a key nor a plugin can send it.
+///
+/// This request and the next two are words of an action request, because commands and servers of 0.3.0 exchange them so.
 pub const CONNECT_REQUEST: &str = "\0connect";
 
 /// The first word of the request that adds a record to the session's own. The event's name and the body follow, and then
