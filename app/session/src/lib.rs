@@ -37,10 +37,10 @@ pub use process::{SessionLog, logind, release_startup_memory_later};
 pub use replay::Replay;
 pub use session::{ServeError, serve, serve_temporary};
 pub use settings::{
-    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, check_layout_with_config,
-    configured_theme, find_theme, layout_dir, theme_dir,
+    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme, find_theme,
+    layout_dir, theme_dir,
 };
-pub use temporary::{GUIDE_REQUEST, PaletteEntry, TemporarySession, VIEW_VARIABLE};
+pub use temporary::{PaletteEntry, TemporarySession, VIEW_VARIABLE};
 pub use upgrade::{
     HANDOVER_FORMAT, handover_formats,
     preflight::{PreflightError, check_panes, refused_by},

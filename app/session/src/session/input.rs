@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use qd_mux::{Action, Extension, KeyOutcome, Mode, PaneId, PluginOp, Verb};
+use qd_mux::{Action, KeyOutcome, Mode, PaneId, PluginOp, SessionOp, Verb};
 use qd_proto::{Attach, AttachMode, CallerEnvironment, ClientMsg, CreateMode, Purpose, ServerMsg};
 use qd_recorder::Query;
 use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, Mods, MouseEvent, MouseKind};
@@ -174,6 +174,10 @@ impl Session {
             }
             Purpose::Environment(variables) => {
                 self.clients.update_variables(id, &variables, &self.settings);
+                ServerMsg::Action(reply(Ok(String::new())))
+            }
+            Purpose::Guide(text) => {
+                self.chrome.set_guide(&text);
                 ServerMsg::Action(reply(Ok(String::new())))
             }
             Purpose::Action(request) => {
@@ -435,7 +439,7 @@ impl Session {
                 self.cover_focused(list)
             }
             _ if dead && root::is_root_key(key, id, &self.panes) => {
-                self.run_actions(client, &[Extension::RootView.into()])
+                self.run_actions(client, &[SessionOp::RootView.into()])
             }
             _ => self.input_to_synced(id, &InputEvent::Key(*key)),
         }
@@ -461,7 +465,7 @@ impl Session {
             return;
         }
         if root::is_root_key(key, pane, &self.panes) {
-            return self.run_actions(client, &[Extension::RootView.into()]);
+            return self.run_actions(client, &[SessionOp::RootView.into()]);
         }
         let Some(verb) = Verb::of(&key.chord()) else { return };
         let is_live = !self.settings.is_replay() && !self.is_rewound(pane);
