@@ -57,6 +57,7 @@ fn hits_are_shown_filtered_and_purged() {
         30,
     );
     assert_eq!(["/a", "/a", "/a", "/b/1"].map(|path| version(at, path)), [1, 1, 1, 2]);
+    t.wait_text("4 requests");
     t.wait_text("cache 50% hits");
     t.send("/cache:hit\r");
     t.wait_text("[cache:hit] 2/4");

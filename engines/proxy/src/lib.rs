@@ -30,7 +30,7 @@ pub use accept::listener::BindError;
 pub use manage::admin::LogLevel;
 pub use manage::caches::{CacheCommand, CacheError, CacheView, Purge};
 pub use manage::engine::ProxyEngine;
-pub use manage::from_config::{UnsupportedConfig, plan as plan_of};
+pub use manage::from_config::{UnsupportedConfig, build_plan};
 pub use manage::inlet::ProxyInlet;
 pub use manage::listener_state::PlanError;
 pub use manage::proxy::{Changes, Drain, Options, Proxy};

@@ -106,7 +106,7 @@ pub(crate) async fn reload(
     handle: &qd_core::EngineHandle<ProxyEngine>,
     session: &SessionOptions,
 ) -> Result<(Changes, Vec<String>), String> {
-    let (mut changes, warnings) = source.reload_with_warnings(handle).await?;
+    let (mut changes, warnings) = source.reload(handle).await?;
     let (source, session) = (source.clone(), session.clone());
     let has_changed = tokio::task::spawn_blocking(move || load_capture_size(&source, &session)).await;
     if has_changed.map_err(|error| error.to_string())? {

@@ -7,12 +7,13 @@ use qd_tree::Spanned;
 
 use crate::address::{Address, BadAddress, Bind};
 use crate::cluster::{Cluster, ClusterTls, Endpoint, UpstreamProtocol};
+use crate::filter::Filter;
 use crate::listener::{Admin, Listener, Mode, Protocol};
 use crate::load::Config;
 use crate::route::{BackendRef, HttpRoute, HttpRule, Route};
 
 /// A configuration given by command-line options.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct ShortConfig {
     /// `--listen`, each an address.
     pub listen: Vec<String>,
@@ -26,6 +27,8 @@ pub struct ShortConfig {
     pub admin: Option<String>,
     /// `--admin-shutdown`.
     pub admin_shutdown: bool,
+    /// The filters of the route, from `--cache` and `--compress`.
+    pub filters: Vec<Filter>,
 }
 
 /// An error in the command-line options.
@@ -43,6 +46,9 @@ pub enum ShortError {
     /// `--admin-shutdown` was given without `--admin`.
     #[error("--admin-shutdown needs an admin address; add --admin 127.0.0.1:4191")]
     NoAdmin,
+    /// There is a filter, but no HTTP route for it.
+    #[error("caching and compression need a reverse proxy for HTTP")]
+    NoHttpRoute,
     /// An address.
     #[error("{option} {text}: {error}")]
     Address {
@@ -201,6 +207,14 @@ impl ShortConfig {
             });
         } else if self.admin_shutdown {
             return Err(ShortError::NoAdmin);
+        }
+        if !self.filters.is_empty() {
+            let Some(Route::Http(route)) = config.routes.first_mut() else {
+                return Err(ShortError::NoHttpRoute);
+            };
+            for rule in &mut route.rules {
+                rule.value.filters.extend(self.filters.iter().cloned().map(Spanned::new));
+            }
         }
         Ok(config)
     }

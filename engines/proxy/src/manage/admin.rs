@@ -155,10 +155,7 @@ fn respond(shared: &Shared, head: &http::request::Parts, body: &[u8]) -> TextRes
             false => TextResponse::text(503, "not ready\n"),
         },
         "/metrics" => TextResponse::ok(pages::PROMETHEUS, metrics(shared)),
-        "/snapshot" => json(&crate::manage::caches::SnapshotWithCaches {
-            snapshot: &shared.snapshot(),
-            caches: shared.caches(),
-        }),
+        "/snapshot" => json(&shared.snapshot()),
         "/stat" => {
             let s = shared.snapshot();
             json(&serde_json::json!({

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     manage::proxy::Proxy,
     observe::flow::CACHE_RESULTS,
-    plan::{Action, Plan},
+    plan::Plan,
     state::route_state::{RouteCache, RouteState},
     state::shared::Shared,
 };
@@ -57,8 +57,6 @@ pub struct Purge {
 /// A command for the caches of an engine.
 #[derive(Debug, Clone)]
 pub enum CacheCommand {
-    /// Reply with [`Reply::Caches`](crate::engine::Reply::Caches).
-    List,
     /// Remove entries, and reply with [`Reply::Purged`](crate::engine::Reply::Purged).
     Purge(Purge),
     /// Set or remove the cache of the named route until the next plan, and reply as to a new plan.
@@ -88,12 +86,7 @@ pub(crate) fn configure(mut plan: Plan, name: &str, config: Option<&CacheConfig>
             continue;
         };
         is_found = true;
-        if let Action::Cache(_, inner) = &route.action {
-            route.action = Action::clone(inner);
-        }
-        if let Some(config) = config {
-            route.action = Action::Cache(Arc::new(config.clone()), Box::new(route.action.clone()));
-        }
+        route.cache = config.cloned().map(Arc::new);
     }
     is_found.then_some(plan)
 }
@@ -140,11 +133,6 @@ impl Shared {
 }
 
 impl Proxy {
-    /// Returns the status of each route's cache.
-    pub fn caches(&self) -> Vec<CacheView> {
-        self.0.shared.caches()
-    }
-
     /// Removes entries and returns their number. Matching responses that are on their way are not stored.
     /// Fails if the URL is invalid or no cache is selected.
     pub fn purge(&self, purge: &Purge) -> Result<usize, CacheError> {
@@ -162,14 +150,6 @@ impl Proxy {
         let caches = routes.iter().filter_map(|route| route.cache.as_ref());
         Ok(caches.map(|route| route.cache.purge(pattern.as_ref())).sum())
     }
-}
-
-/// A snapshot as JSON clients receive it.
-#[derive(Serialize)]
-pub(crate) struct SnapshotWithCaches<'a> {
-    #[serde(flatten)]
-    pub(crate) snapshot: &'a crate::manage::snapshot::Snapshot,
-    pub(crate) caches: Vec<CacheView>,
 }
 
 pub(crate) fn write_metrics(shared: &Shared, page: &mut Page) {

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    manage::caches::{CacheCommand, Purge, SnapshotWithCaches},
+    manage::caches::{CacheCommand, Purge},
     manage::engine::{Command, ProxyEngine, Reply},
     manage::tap_events::{POLL_INTERVAL, TapEvents, TapOptions},
     observe::{flow_record::LazyRecord, tap::TapRequest},
@@ -27,7 +27,6 @@ use crate::{
 
 const MAX_REQUEST: u64 = 64 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const CACHES_TIMEOUT: Duration = Duration::from_secs(2);
 const QUEUE_CAPACITY: usize = 8192;
 /// Pause after a batch of flows. It is short so that a batch is still in the CPU cache when it is freed.
 const BATCH_PAUSE: Duration = Duration::from_millis(4);
@@ -184,14 +183,7 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
         ControlRequest::Snapshots { every_ms } => {
             let every = Duration::from_millis(every_ms.clamp(50, 3_600_000));
             loop {
-                // An engine that is draining or restarting does not reply.
-                let reply = tokio::time::timeout(CACHES_TIMEOUT, handle.ask(Command::Cache(CacheCommand::List)));
-                let caches = match reply.await {
-                    Ok(Ok(Reply::Caches(caches))) => caches,
-                    _ => Vec::new(),
-                };
-                let snapshot = &handle.snapshot();
-                let text = serde_json::to_string(&SnapshotWithCaches { snapshot, caches }).unwrap_or_default();
+                let text = serde_json::to_string(&*handle.snapshot()).unwrap_or_default();
                 write.write_all(format!("{text}\n").as_bytes()).await?;
                 tokio::time::sleep(every).await;
             }

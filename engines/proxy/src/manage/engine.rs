@@ -167,8 +167,6 @@ pub enum Reply {
     Released(Result<(), ReleaseError>),
     /// The replayed flow.
     Replayed(Result<Arc<Flow>, ReplayError>),
-    /// The status of each cache.
-    Caches(Vec<CacheView>),
     /// The number of cache entries removed.
     Purged(Result<usize, CacheError>),
 }
@@ -275,6 +273,7 @@ fn is_same(a: &Snapshot, b: &Snapshot) -> bool {
         )
     };
     let listener = |l: &ListenerView| (l.address.clone(), l.refused, l.tls_problem.clone());
+    let cache = |cache: &CacheView| (cache.entries, cache.bytes);
     steady(a)
         && steady(b)
         && a.totals == b.totals
@@ -282,6 +281,7 @@ fn is_same(a: &Snapshot, b: &Snapshot) -> bool {
         && a.connection_count == b.connection_count
         && a.endpoints.iter().map(endpoint).eq(b.endpoints.iter().map(endpoint))
         && a.listeners.iter().map(listener).eq(b.listeners.iter().map(listener))
+        && a.caches.iter().map(cache).eq(b.caches.iter().map(cache))
 }
 
 /// The next flow, not before `rest`.
@@ -307,7 +307,6 @@ fn answer(proxy: &Proxy, command: Command) -> Reply {
         Command::EndHold(id) => Reply::Done(proxy.end_hold(id)),
         Command::Held(id) => Reply::Held(proxy.held(id).map(Box::new)),
         Command::Release(id, release) => Reply::Released(proxy.release(id, *release)),
-        Command::Cache(CacheCommand::List) => Reply::Caches(proxy.caches()),
         Command::Cache(CacheCommand::Purge(purge)) => Reply::Purged(proxy.purge(&purge)),
         Command::Cache(CacheCommand::Configure(route, _)) => Reply::Refused(format!("route `{route}` not found")),
         Command::Replay(_) | Command::Discovered(_) => Reply::Done(false),
@@ -351,23 +350,14 @@ impl Engine for ProxyEngine {
     }
 
     async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), PlanError> {
-        Self::run_in_session(config, SessionOptions::default(), cx).await
+        Self::run_in_session(config, SessionOptions::default(), |_| {}, cx).await
     }
 }
 
 impl ProxyEngine {
-    /// Runs the engine with restricted access and with listeners that survive an upgrade.
-    /// Fails if the first plan cannot be applied.
+    /// Runs the engine with restricted access and with listeners that survive an upgrade. `prepare` is called before
+    /// the proxy listens, so a tap that it opens misses no request. Fails if the first plan cannot be applied.
     pub async fn run_in_session(
-        config: EngineConfig,
-        session: SessionOptions,
-        cx: Context<Self>,
-    ) -> Result<(), PlanError> {
-        Self::run_prepared(config, session, |_| {}, cx).await
-    }
-
-    /// Like [`Self::run_in_session`], and calls `prepare` before the proxy listens. A tap that it opens misses no request.
-    pub async fn run_prepared(
         config: EngineConfig,
         session: SessionOptions,
         prepare: impl FnOnce(&Proxy) + Send + 'static,
@@ -444,6 +434,7 @@ impl ProxyEngine {
                         reply.send(discover(&proxy, &configured, &mut discovered, found, &cx).await);
                     }
                     Some(Request { command, reply }) => {
+                        let changes_caches = matches!(command, Command::Cache(_));
                         let (command, next) = match command {
                             Command::Apply(plan) => {
                                 (Command::Apply(Box::new(overlaid((*plan).clone(), &discovered))), Some(plan))
@@ -455,14 +446,16 @@ impl ProxyEngine {
                             }
                             other => (other, None),
                         };
-                        let proxy = proxy.clone();
-                        let result = tokio::task::spawn_blocking(move || answer(&proxy, command)).await;
+                        let target = proxy.clone();
+                        let result = tokio::task::spawn_blocking(move || answer(&target, command)).await;
                         if let Ok(result) = result {
                             if let (Reply::Applied(Ok(_)), Some(plan)) = (&result, next) {
                                 (deadline, configured) = (plan.deadline, *plan);
                             }
-                            // Panes read the size of the caches after each snapshot.
-                            moved |= matches!(result, Reply::Purged(_));
+                            // Before the reply, so that `qd proxy stat` after a purge shows its effect.
+                            if changes_caches {
+                                cx.publish(proxy.snapshot());
+                            }
                             reply.send(result);
                         }
                     }

@@ -30,7 +30,7 @@ impl fmt::Display for UnsupportedConfig {
 }
 
 /// Builds a plan from a validated configuration. Fails with all unsupported settings.
-pub fn plan(config: &Config) -> Result<Plan, UnsupportedConfig> {
+pub fn build_plan(config: &Config) -> Result<Plan, UnsupportedConfig> {
     let mut made = PlanBuilder {
         config,
         refused: Vec::new(),
@@ -293,12 +293,11 @@ impl<'c> PlanBuilder<'c> {
             access: self.access(rule.access),
             ..Route::to("")
         };
-        let (mut cors, mut cache, mut compression) = (None, None, None);
         for filter in rule.filters {
             match &filter.value {
-                Filter::Cache(config) => cache = Some(Arc::new(config.clone())),
-                Filter::Compression(config) => compression = Some(Arc::new(config.clone())),
-                Filter::Cors(policy) => cors = Some(Arc::from(policy.clone())),
+                Filter::Cache(config) => route.cache = Some(Arc::new(config.clone())),
+                Filter::Compression(config) => route.compression = Some(Arc::new(config.clone())),
+                Filter::Cors(policy) => route.cors = Some(Arc::from(policy.clone())),
                 Filter::RequestHeader(edit) => add_edit(&mut route.request_headers, edit),
                 Filter::ResponseHeader(edit) => add_edit(&mut route.response_headers, edit),
                 Filter::Rewrite(r) => {
@@ -335,15 +334,6 @@ impl<'c> PlanBuilder<'c> {
                     });
                 }
             }
-        }
-        if let Some(cors) = cors {
-            route.action = Action::Cors(cors, Box::new(route.action));
-        }
-        if let Some(compression) = compression {
-            route.action = Action::Compress(compression, Box::new(route.action));
-        }
-        if let Some(cache) = cache {
-            route.action = Action::Cache(cache, Box::new(route.action));
         }
         Some(route)
     }
@@ -428,7 +418,7 @@ mod tests {
 
     fn read(text: &str) -> Result<Plan, UnsupportedConfig> {
         let loaded = config::parse("p.yaml", text, qd_tree::Format::Yaml);
-        plan(&loaded.unwrap_or_else(|e| panic!("{e}")).config)
+        build_plan(&loaded.unwrap_or_else(|e| panic!("{e}")).config)
     }
 
     const BASE: &str = "listeners: [{name: in, address: '127.0.0.1:0'}]\n\
@@ -481,7 +471,7 @@ mod tests {
             warnings,
             ["TCPRoute `two` is ignored on listener `in`, which already has TCPRoute `one`"]
         );
-        let listener = plan(&loaded.config).unwrap().listeners.remove(0);
+        let listener = build_plan(&loaded.config).unwrap().listeners.remove(0);
         assert_eq!(&*listener.opaque.unwrap().name, "one");
     }
 }

@@ -10,6 +10,7 @@ use qd_proxy_policy::{BreakerState, FaultAction};
 use serde::Serialize;
 
 use crate::{
+    manage::caches::CacheView,
     manage::proxy::Proxy,
     observe::meter::Totals,
     observe::stats::{ErrorView, RecentStats, RouteView},
@@ -112,6 +113,8 @@ pub struct Snapshot {
     pub max_in_flight: usize,
     /// Number of plans applied.
     pub plans: u64,
+    /// The caches of routes, by listener.
+    pub caches: Vec<CacheView>,
 }
 
 /// A snapshot of an injected fault.
@@ -249,6 +252,7 @@ impl Shared {
             in_flight: shared.room.taken(),
             max_in_flight: shared.room.limit(),
             plans: self.plans.load(Ordering::Relaxed),
+            caches: shared.caches(),
         }
     }
 }

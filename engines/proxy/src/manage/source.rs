@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_core::EngineHandle;
-use qd_proxy_config::{CacheConfig, Filter, Route, ShortConfig, Spanned};
+use qd_proxy_config::{CacheConfig, Filter, ShortConfig};
 
 use crate::{
     manage::engine::{Command, ProxyEngine, Reply},
@@ -26,8 +26,6 @@ pub enum Source {
     Short(ShortConfig),
     /// A configuration file.
     File(PathBuf),
-    /// Command-line options, and the filters of their route.
-    ShortWithFilters(ShortConfig, Vec<Filter>),
 }
 
 /// A plan loaded from a [`Source`].
@@ -66,7 +64,7 @@ impl Source {
         let filters = Vec::from_iter(has_cache.then_some(Filter::Cache(cache)).into_iter().chain(compression));
         match self {
             _ if filters.is_empty() => Ok(self),
-            Source::Short(short) | Source::ShortWithFilters(short, _) => Ok(Source::ShortWithFilters(short, filters)),
+            Source::Short(short) => Ok(Source::Short(ShortConfig { filters, ..short })),
             Source::File(_) => Err("with a configuration file, use the filters Cache and Compression".to_owned()),
         }
     }
@@ -75,16 +73,6 @@ impl Source {
     pub fn read(&self) -> Result<LoadedPlan, String> {
         let (config, mut warnings): (_, Vec<(String, String)>) = match self {
             Source::Short(short) => (short.config().map_err(|e| e.to_string())?, Vec::new()),
-            Source::ShortWithFilters(short, filters) => {
-                let mut config = short.config().map_err(|e| e.to_string())?;
-                let Some(Route::Http(route)) = config.routes.first_mut() else {
-                    return Err("caching and compression need a reverse proxy for HTTP".to_owned());
-                };
-                for rule in &mut route.rules {
-                    rule.value.filters.extend(filters.iter().cloned().map(Spanned::new));
-                }
-                (config, Vec::new())
-            }
             Source::File(path) => {
                 let loaded = qd_proxy_config::load(path).map_err(|e| e.to_string())?;
                 let warnings = loaded.warnings.iter();
@@ -93,10 +81,10 @@ impl Source {
             }
         };
         let deadline = match self {
-            Source::Short(_) | Source::ShortWithFilters(..) => SHUTDOWN_TIMEOUT,
+            Source::Short(_) => SHUTDOWN_TIMEOUT,
             Source::File(_) => config.shutdown.deadline,
         };
-        let plan = crate::manage::from_config::plan(&config).map_err(|e| e.to_string())?;
+        let plan = crate::manage::from_config::build_plan(&config).map_err(|e| e.to_string())?;
         // Service bindings are in the projects' own files, which the check of the configuration does not read.
         if !warnings.is_empty() {
             for name in crate::workers::called_workers(&plan) {
@@ -114,7 +102,7 @@ impl Source {
     /// The file, where it is one.
     pub fn path(&self) -> Option<&Path> {
         match self {
-            Source::Short(_) | Source::ShortWithFilters(..) => None,
+            Source::Short(_) => None,
             Source::File(path) => Some(path),
         }
     }
@@ -131,13 +119,9 @@ impl Source {
         Some(stamps.fold(stamp(self.path()?)?, |all, one| (all.0 + one.0, all.1.max(one.1))))
     }
 
-    /// Reloads the plan and applies it. Fails if the plan is rejected. The current one stays active.
-    pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<Changes, String> {
-        self.reload_with_warnings(handle).await.map(|(changes, _)| changes)
-    }
-
-    /// Like [`Source::reload`], but also returns the rendered warnings of the new configuration.
-    pub async fn reload_with_warnings(
+    /// Reloads the plan and applies it. Returns the changes, and the rendered warnings of the new configuration.
+    /// Fails if the plan is rejected. The current one stays active.
+    pub async fn reload(
         &self,
         handle: &EngineHandle<ProxyEngine>,
     ) -> Result<(Changes, Vec<String>), String> {

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use qd_proxy_config::{CacheConfig, CompressionConfig, Cors};
 use qd_proxy_policy::{AccessPolicy, BudgetConfig, RateLimit, RetryPolicy, retry::MAX_REPLAY};
 
 pub use qd_proxy_config::{GrpcMatch, Hostname, HttpMatch, Match, Matcher, PathEdit, PathMatch};
@@ -92,12 +93,6 @@ pub enum Action {
         /// The body, as plain text.
         body: Arc<str>,
     },
-    /// The proxy responds to preflight requests. The inner action handles all others, and its responses get CORS headers.
-    Cors(Arc<qd_proxy_config::Cors>, Box<Action>),
-    /// The responses of the inner action are cached.
-    Cache(Arc<qd_proxy_config::CacheConfig>, Box<Action>),
-    /// The responses of the inner action are compressed.
-    Compress(Arc<qd_proxy_config::CompressionConfig>, Box<Action>),
 }
 
 /// Retry settings.
@@ -135,6 +130,12 @@ pub struct Route {
     pub matches: Vec<Match>,
     /// The action.
     pub action: Action,
+    /// The CORS policy. With one, the proxy responds to preflight requests and adds CORS headers to other responses.
+    pub cors: Option<Arc<Cors>>,
+    /// The cache for responses.
+    pub cache: Option<Arc<CacheConfig>>,
+    /// The compression of responses.
+    pub compression: Option<Arc<CompressionConfig>>,
     /// The mirrors.
     pub mirrors: Vec<Mirror>,
     /// Request header changes.
@@ -170,6 +171,9 @@ impl Route {
             hosts: Vec::new(),
             matches: Vec::new(),
             action: Action::Forward(vec![Backend::new(cluster)]),
+            cors: None,
+            cache: None,
+            compression: None,
             mirrors: Vec::new(),
             request_headers: HeaderEdit::default(),
             response_headers: HeaderEdit::default(),

@@ -321,8 +321,8 @@ async fn route(
         }
     };
     let local = match &route_state.route.action {
-        _ if route_state.cors.is_some() && crate::state::cors::is_preflight(head) => Some(answer::text(204, "")),
-        Action::Forward(_) | Action::Cors(..) | Action::Cache(..) | Action::Compress(..) => None,
+        _ if route_state.route.cors.is_some() && crate::state::cors::is_preflight(head) => Some(answer::text(204, "")),
+        Action::Forward(_) => None,
         Action::Redirect { .. } => {
             let (status, location) = answer::location(&route_state.route.action, prefix, head, cx.tls);
             Some((answer::redirect(status, &location), bytes::Bytes::new()))

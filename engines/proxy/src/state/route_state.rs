@@ -83,9 +83,7 @@ impl RouteMirror {
 
 #[derive(Debug)]
 pub(crate) struct RouteState {
-    /// The route, without the wrappers such as [`Action::Cors`].
     pub(crate) route: Route,
-    pub(crate) cors: Option<Arc<qd_proxy_config::Cors>>,
     pub(crate) cache: Option<RouteCache>,
     pub(crate) compression: Option<Compression>,
     /// Empty for redirects and direct responses.
@@ -114,7 +112,6 @@ impl RouteState {
             }],
             has_handler: false,
             copies: Vec::new(),
-            cors: None,
             cache: None,
             compression: None,
             budget: Arc::new(Mutex::new(Budget::new(route.retry.budget, clock.now().mono))),
@@ -132,15 +129,6 @@ impl RouteState {
         before: Option<&RouteState>,
         clock: &Arc<dyn Clock>,
     ) -> Result<RouteState, String> {
-        let (mut route, mut cors, mut cache, mut compression) = (route.clone(), None, None, None);
-        loop {
-            match route.action {
-                Action::Cors(policy, inner) => (cors, route.action) = (Some(policy), *inner),
-                Action::Cache(config, inner) => (cache, route.action) = (Some(config), *inner),
-                Action::Compress(config, inner) => (compression, route.action) = (Some(config), *inner),
-                _ => break,
-            }
-        }
         // Timeouts, retries and limits may change without emptying the cache.
         let is_same_origin = before.is_some_and(|RouteState { route: old, .. }| {
             (&old.action, &old.matches, &old.hosts) == (&route.action, &route.matches, &route.hosts)
@@ -189,10 +177,9 @@ impl RouteState {
                     clock.now().mono,
                 )),
             },
-            route,
-            cors,
-            cache: cache.map(|config| RouteCache::new(&config, old_cache, is_same_origin)),
-            compression: compression.map(Compression::new),
+            cache: route.cache.as_ref().map(|config| RouteCache::new(config, old_cache, is_same_origin)),
+            compression: route.compression.clone().map(Compression::new),
+            route: route.clone(),
         })
     }
 
@@ -232,7 +219,7 @@ impl RouteState {
     /// Applies the route's header and CORS filters.
     pub(crate) fn filter_response(&self, request: &RequestHead, response: &mut Fields) {
         self.route.response_headers.apply(response);
-        if let Some(cors) = &self.cors {
+        if let Some(cors) = &self.route.cors {
             crate::state::cors::add_headers(cors, request, response);
         }
     }

@@ -104,7 +104,7 @@ pub fn dev_plan(options: &BTreeMap<String, String>, dir: &Path) -> Result<Plan, 
         ..ShortConfig::default()
     };
     let config = short.config().map_err(invalid("origin"))?;
-    let mut plan = crate::manage::from_config::plan(&config).map_err(invalid("origin"))?;
+    let mut plan = crate::manage::from_config::build_plan(&config).map_err(invalid("origin"))?;
     plan.clusters.retain(|_| option("origin").is_some());
     let spec = WorkerSpec {
         origin: plan

@@ -64,11 +64,10 @@ pub(crate) fn is_handler(backend: &Cluster) -> bool {
     matches!(&backend.endpoints[..], [(Address::Worker(spec), _)] if spec.role == Role::Handler)
 }
 
-/// Returns the backends of an action, inside its wrappers.
+/// Returns the backends of an action that forwards.
 pub(super) fn backends(action: &mut Action) -> Option<&mut Vec<Backend>> {
     match action {
         Action::Forward(backends) => Some(backends),
-        Action::Cors(_, inner) | Action::Cache(_, inner) | Action::Compress(_, inner) => backends(inner),
         Action::Redirect { .. } | Action::Respond { .. } => None,
     }
 }

@@ -3,7 +3,7 @@
 use std::{net::TcpStream, sync::Arc, time::Duration};
 
 use qd_core::{Timestamp, VirtualClock};
-use qd_proxy::{CacheError, Options, Plan, Proxy, Purge, TapRequest, config, plan_of};
+use qd_proxy::{CacheError, Options, Plan, Proxy, Purge, TapRequest, config, build_plan};
 
 use crate::harness::*;
 
@@ -23,7 +23,7 @@ fn rule_plan(origin: &Origin, rule: &str) -> Plan {
         origin.address
     );
     let loaded = config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap_or_else(|e| panic!("{e}"));
-    plan_of(&loaded.config).unwrap()
+    build_plan(&loaded.config).unwrap()
 }
 
 fn cache_rule(settings: &str) -> String {
@@ -331,7 +331,7 @@ fn truncated_and_oversized_bodies_are_not_stored() {
         assert_eq!(body.ends_with("0\r\n\r\n") || body == "abcdefghi", is_whole, "{body}");
         site.assert_absent("/");
     }
-    eventually("the memory is released", || site.front.proxy.caches()[0].bytes == 0);
+    eventually("the memory is released", || site.front.proxy.snapshot().caches[0].bytes == 0);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn the_size_limit_covers_entries_and_fills() {
         [cache_status(&first.0), cache_status(&second.0)],
         ["fwd=miss; stored", "fwd=miss; detail=size"]
     );
-    let view = &site.front.proxy.caches()[0];
+    let view = &site.front.proxy.snapshot().caches[0];
     assert!(
         (60_000..=100_000).contains(&view.bytes) && view.evictions >= 3,
         "{view:?}"
@@ -588,7 +588,7 @@ fn a_reload_keeps_entries_unless_the_route_leads_elsewhere() {
     apply(&cache_rule("staleIfError: 1h"));
     assert_eq!(site.miss("GET /", "", &response(500, "", "")).1, "one");
     apply("filters: [{type: Cache}, {type: URLRewrite, urlRewrite: {hostname: b.test}}]");
-    assert_eq!(site.front.proxy.caches()[0].entries, 0);
+    assert_eq!(site.front.proxy.snapshot().caches[0].entries, 0);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn store(site: &Site, headers: &str, body: &str) {
 
 fn purge_and_wait_until_freed(site: &Site) {
     assert_eq!(site.front.proxy.purge(&Purge::default()), Ok(1));
-    eventually("the memory is freed", || site.front.proxy.caches()[0].bytes == 0);
+    eventually("the memory is freed", || site.front.proxy.snapshot().caches[0].bytes == 0);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn stalled_and_aborted_hits_do_not_affect_others() {
     assert_eq!(site.front.proxy.purge(&Purge::default()), Ok(1));
     store(&site, "", &new);
     assert!(site.hit("/", "").1 == new && site.hit("/", "").1 == new);
-    assert!(site.front.proxy.caches()[0].bytes > 12_300_000);
+    assert!(site.front.proxy.snapshot().caches[0].bytes > 12_300_000);
     assert!(stalled.exactly(old.len()) == old.as_bytes());
     purge_and_wait_until_freed(&site);
 }

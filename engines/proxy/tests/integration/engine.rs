@@ -30,7 +30,7 @@ async fn a_prepared_tap_opens_before_the_listener_and_sees_the_first_request() {
         let tap = proxy.tap(TapRequest { queue: 8, body: 0 });
         sender.send((proxy.snapshot().listeners.len(), tap)).unwrap();
     };
-    let run = move |config, cx| ProxyEngine::run_prepared(config, SessionOptions::default(), prepare.clone(), cx);
+    let run = move |config, cx| ProxyEngine::run_in_session(config, SessionOptions::default(), prepare.clone(), cx);
     let supervisor = Supervisor::new(tokio::runtime::Handle::current(), Arc::new(RealClock::new()));
     let engine = supervisor
         .start_with(SourceId::new("web"), config, Policy::default(), run)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use qd_proxy::{Plan, config, plan_of};
+use qd_proxy::{Plan, config, build_plan};
 use serde_json::Value;
 
 /// Everything with a value that is not the default one.
@@ -153,7 +153,7 @@ fn kind(shape: &str) -> String {
 fn outcome(value: &Value) -> Result<Plan, String> {
     let text = value.to_string();
     let loaded = config::parse("p.json", &text, qd_tree::Format::Json).map_err(|e| e.to_string())?;
-    plan_of(&loaded.config).map_err(|e| {
+    build_plan(&loaded.config).map_err(|e| {
         assert!(e.0.iter().all(|e| e.span.is_some()), "a refusal without a place: {e}");
         e.to_string()
     })

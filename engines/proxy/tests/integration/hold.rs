@@ -502,7 +502,7 @@ fn the_body_of_a_held_request_that_is_not_forwarded_does_not_reach_the_next_one(
             filters: [{type: DirectResponse, directResponse: {statusCode: 200}}]}]}]\n";
         let text = format!("{text}clusters: [{{name: a, endpoints: ['{}']}}]", origin.address);
         let loaded = qd_proxy::config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap();
-        *plan = qd_proxy::plan_of(&loaded.config).unwrap();
+        *plan = qd_proxy::build_plan(&loaded.config).unwrap();
     });
     front.proxy.hold(rule(HoldAt::Request, "path:/fixed")).unwrap();
     let mut client = front.connect();

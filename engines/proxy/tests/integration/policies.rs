@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::VirtualClock;
-use qd_proxy::{Options, Proxy, config, plan::UpstreamProtocol, plan_of};
+use qd_proxy::{Options, Proxy, config, plan::UpstreamProtocol, build_plan};
 
 use crate::harness::*;
 
@@ -20,7 +20,7 @@ pub(crate) fn from_file(text: &str, origins: &[&Origin]) -> Front {
         text = text.replace(&format!("{{{at}}}"), &format!("'{}'", origin.address));
     }
     let loaded = config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap_or_else(|e| panic!("{e}"));
-    start(&plan_of(&loaded.config).unwrap())
+    start(&build_plan(&loaded.config).unwrap())
 }
 
 const IN: &str = "listeners: [{name: in, address: '127.0.0.1:0'}]\n";

@@ -623,7 +623,7 @@ async fn messages_become_redacted_records_and_the_worker_stops_with_the_engine()
         let (gate, session) = (gate.clone(), session.clone());
         async move {
             gate.cancelled().await;
-            ProxyEngine::run_in_session(config, session, cx).await
+            ProxyEngine::run_in_session(config, session, |_| {}, cx).await
         }
     };
     let engine = supervisor

@@ -90,6 +90,7 @@ impl ProxyArgs {
             balance: self.balance.clone(),
             admin: self.admin.clone(),
             admin_shutdown: self.admin_shutdown,
+            filters: Vec::new(),
         }))
     }
 }
@@ -129,7 +130,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     let source = a.source()?.with_options(&options).map_err(Failure::usage)?;
     // Validate before opening a pane, so that errors are printed here.
     let mut read = source.read().map_err(|e| match source {
-        Source::Short(_) | Source::ShortWithFilters(..) => Failure::usage(e),
+        Source::Short(_) => Failure::usage(e),
         Source::File(_) => Failure::failed(e),
     })?;
     print_warnings(&read.warnings);
@@ -174,7 +175,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
             })));
         }
     };
-    let run = move |config, cx| ProxyEngine::run_prepared(config, engine_session.clone(), open_tap, cx);
+    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), open_tap, cx);
     let handle = supervisor.start_with(SourceId::new(name.as_str()), config, policy, run)?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
@@ -190,7 +191,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
 fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
     let mut settings = match source {
         Source::File(path) => vec![("config", Some(path.display().to_string()))],
-        Source::Short(short) | Source::ShortWithFilters(short, _) => {
+        Source::Short(short) => {
             vec![
                 ("listen", Some(short.listen.join(","))),
                 ("to", pane::list_setting(&short.to, ",")),

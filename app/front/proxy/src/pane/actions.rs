@@ -147,7 +147,7 @@ impl ProxyView {
                 "select a route, or a finished flow that took one",
             ),
             spec("P", "purge cached responses\u{2026}", Action::Purge)
-                .require(!self.caches.is_empty(), "no route has a cache (C)"),
+                .require(self.has_cache(), "no route has a cache (C)"),
             spec("r", "reload the configuration", Action::Reload).require(
                 self.source.as_ref().is_some_and(|source| source.path().is_some()),
                 "the pane has no configuration file",

@@ -89,8 +89,13 @@ pub(super) fn summary(caches: &[CacheView]) -> Option<String> {
 }
 
 impl ProxyView {
+    /// Returns whether any route has a cache.
+    pub(super) fn has_cache(&self) -> bool {
+        !self.last_snapshot.caches.is_empty()
+    }
+
     fn cache_config(&self, route: &str) -> Option<&CacheConfig> {
-        let cache = self.caches.iter().find(|cache| &*cache.route == route);
+        let cache = self.last_snapshot.caches.iter().find(|cache| &*cache.route == route);
         cache.map(|cache| &cache.config)
     }
 

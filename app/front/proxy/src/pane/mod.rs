@@ -36,7 +36,7 @@ use qd_pane::{
     view::{EngineGuard, refused},
 };
 use qd_proxy::{
-    CacheView, HeldFlow, Options, ProxyEngine, SessionOptions,
+    HeldFlow, Options, ProxyEngine, SessionOptions,
     control::{Control, StoredFlows},
     engine::{EngineConfig, Reply},
     source::{POLL_INTERVAL, Source},
@@ -153,9 +153,8 @@ struct ProxyView {
     flows: FlowBrowser,
     workers: worker::WorkerState,
     metrics: Arc<Metrics>,
-    caches: Vec<CacheView>,
-    /// The snapshot at which `caches` was last requested.
-    caches_requested: Option<Arc<qd_proxy::Snapshot>>,
+    /// The snapshot of the last update.
+    last_snapshot: Arc<qd_proxy::Snapshot>,
     /// Held flows by ascending hold ID, and the IDs that have been requested from the engine.
     held: Vec<Arc<HeldFlow>>,
     requested_holds: Vec<u64>,
@@ -202,7 +201,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     };
     let engine_session = session.clone();
     let (open_tap, taps) = tap::channel();
-    let run = move |config, cx| ProxyEngine::run_prepared(config, engine_session.clone(), open_tap.clone(), cx);
+    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), open_tap.clone(), cx);
     let handle = context.supervisor.start_with(SourceId::new(name), config, policy, run);
     let handle = handle.map_err(refused)?;
 
@@ -244,8 +243,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         store,
         workers,
         metrics,
-        caches: Vec::new(),
-        caches_requested: None,
+        last_snapshot: Arc::default(),
         held: Vec::new(),
         requested_holds: Vec::new(),
         calls: Vec::new(),

@@ -180,6 +180,7 @@ pub(super) fn source(spec: &PaneSpec, console: Option<&str>) -> Result<(Source, 
                 return Err(format!("invalid `admin-shutdown` value `{other}`: expected true or false").into());
             }
         },
+        filters: Vec::new(),
     };
     Ok((Source::Short(short), subject.replace('\n', " ")))
 }

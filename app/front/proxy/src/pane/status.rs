@@ -116,7 +116,7 @@ impl ProxyView {
             errors => format!(", {}", plural(errors, "error")),
         };
         let mut text = format!("{}: {requests}{errors}, {connections}", addresses(&snapshot));
-        if let Some(summary) = super::cache::summary(&self.caches) {
+        if let Some(summary) = super::cache::summary(&snapshot.caches) {
             text += &format!("{SEPARATOR}{summary}");
         }
         let ejected_label = format!("of {} endpoints ejected", snapshot.endpoints.len());

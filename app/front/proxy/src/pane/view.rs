@@ -9,7 +9,7 @@ use qd_kit::{
     field, format, line, verbs::SelectedService,
 };
 use qd_proxy::{
-    CacheCommand, ConnProtocol, RouteView, Snapshot,
+    ConnProtocol, RouteView, Snapshot,
     engine::{Command, Reply},
 };
 use qd_tty::Size;
@@ -46,20 +46,11 @@ impl ProxyView {
                 Some(Ok(Reply::Released(Err(error)))) => cx.error(error.to_string()),
                 Some(Ok(Reply::Replayed(Err(error)))) => cx.error(format!("cannot replay the request: {error}")),
                 Some(Ok(Reply::Held(Some(held)))) => self.held.push(held.into()),
-                Some(Ok(Reply::Caches(caches))) => {
-                    if caches.is_empty() != self.caches.is_empty() {
-                        self.tabs = rows::tabs(!caches.is_empty());
-                        self.flows.invalidate_columns();
-                    }
-                    self.caches = caches;
-                }
                 Some(Ok(Reply::Purged(result))) => {
-                    self.caches_requested = None;
                     let message = result.map(|n| format!("entries purged: {n}"));
                     cx.report(message.map_err(|error| error.to_string()));
                 }
                 Some(Ok(Reply::Applied(result))) => {
-                    self.caches_requested = None;
                     cx.report(result.map(|_| success).map_err(|error| error.to_string()));
                 }
                 Some(Ok(Reply::Refused(reason))) => cx.error(reason),
@@ -149,16 +140,18 @@ impl View for ProxyView {
     fn update(&mut self, cx: &mut Context) {
         self.backend.update(cx);
         let snapshot = self.handle.snapshot();
+        let previous = std::mem::replace(&mut self.last_snapshot, Arc::clone(&snapshot));
+        let is_current = Arc::ptr_eq(&previous, &snapshot);
         self.flows.update(cx);
         self.reports.try_iter().for_each(|result| cx.report(result));
         self.receive_replies(cx);
-        self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
-        self.update_held(&snapshot, cx);
-        let is_current = matches!(&self.caches_requested, Some(at) if Arc::ptr_eq(at, &snapshot));
-        if !is_current && self.handle.state().is_running() && self.call(Command::Cache(CacheCommand::List), "").is_ok()
-        {
-            self.caches_requested = Some(Arc::clone(&snapshot));
+        if previous.caches.is_empty() != snapshot.caches.is_empty() {
+            self.tabs = rows::tabs(self.has_cache());
+            self.flows.invalidate_columns();
         }
+        let has_cache = self.has_cache();
+        self.flows.fit_columns(&mut self.tabs, has_cache, cx);
+        self.update_held(&snapshot, cx);
         // A tunnel is not counted as a request in flight, and is listed only once it has lasted a moment.
         if snapshot.in_flight > 0
             || !is_current && snapshot.connection_count > 0
@@ -193,7 +186,7 @@ impl View for ProxyView {
                 // A listener's HTTP and TCP routes can have the same name. The second is listed once it has traffic.
                 let mut names = std::collections::HashSet::new();
                 let routes = routes.filter(|route| names.insert((&route.listener, &route.name)) || route.requests > 0);
-                routes.map(|route| rows::route_row(route, &self.caches)).collect()
+                routes.map(|route| rows::route_row(route, &snapshot.caches)).collect()
             }
             ENDPOINTS => {
                 let mut sparklines = self.metrics.sparklines();
@@ -230,7 +223,8 @@ impl View for ProxyView {
 
     fn selection_changed(&mut self, cx: &mut Context) {
         self.flows.selection_changed(cx);
-        self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
+        let has_cache = self.has_cache();
+        self.flows.fit_columns(&mut self.tabs, has_cache, cx);
     }
 
     fn empty_text(&self, tab: usize) -> String {
