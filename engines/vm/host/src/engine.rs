@@ -45,12 +45,12 @@ impl Source {
         }
     }
 
-    fn read(&self, cwd: &Path) -> Result<qd_vm::model::extras::ConfigFile, Fault> {
+    fn read(&self, cwd: &Path) -> Result<VmConfig, Fault> {
         match self {
-            Source::Demo(demo) => Ok(demo.config().into()),
-            Source::File(path) => Instance::read_config_in(cwd, path),
-            Source::Config(config) => Ok(VmConfig::clone(config).into()),
-            Source::Snapshot(..) | Source::Api => Ok(VmConfig::default().into()),
+            Source::Demo(demo) => Ok(demo.config()),
+            Source::File(path) => Instance::read_config(cwd, path).map(|file| file.config),
+            Source::Config(config) => Ok(VmConfig::clone(config)),
+            Source::Snapshot(..) | Source::Api => Ok(VmConfig::default()),
         }
     }
 }
@@ -396,7 +396,7 @@ impl VmRegistry {
                     instance.forget();
                     source
                         .read(&self.settings.cwd)
-                        .and_then(|file| instance.configure_from(file))
+                        .and_then(|config| instance.configure(config))
                 }
             };
             let started = match configured {

@@ -30,8 +30,6 @@ pub(crate) struct MachineHost {
     pub(crate) stage: Arc<SharedState>,
     pub(crate) logger: Logger,
     pub(crate) metrics: Metrics,
-    /// The options of the current request.
-    pub(crate) extras: qd_vm::model::extras::Extras,
     /// The MMDS store, which outlives each run.
     pub(crate) mmds: Arc<Mmds>,
     /// Console buffer size in bytes.
@@ -153,14 +151,13 @@ impl MachineHost {
     }
 
     fn restore(&mut self, load: &Load) -> Result<Outcome, Fault> {
-        let restore = self.extras.restore;
         let made = match self.incoming.take() {
             Some(vm) => self.enter(vm.uptime, |options| {
                 Ok(Machine::from_image(&vm.image, vm.config, options)?.into())
             }),
             None if matches!(self.engine.emulator(), Ok(Some(_))) => Err(qd_vm::unsupported(SNAPSHOTS)),
             None => self.enter(Duration::ZERO, |options| {
-                Ok(Machine::restore_with(load, restore, options)?.into())
+                Ok(Machine::restore(load, options)?.into())
             }),
         };
         let live = made.map_err(|e| Fault::SnapshotLoad(e.to_string()))?;
@@ -193,7 +190,7 @@ impl Host for MachineHost {
             Work::Logger(settings) => self.logger.update(settings).map_err(Fault::Logger)?,
             Work::Metrics(m) => {
                 self.metrics.open(&m.metrics_path).map_err(Fault::Metrics)?;
-                self.metrics.set_labels(&self.extras.labels, &self.id);
+                self.metrics.set_labels(&m, &self.id);
             }
             Work::Serial(serial) => {
                 // The machine opens the file when it starts; a wrong path is refused now.

@@ -15,8 +15,7 @@ use parking_lot::Mutex;
 use qd_core::Wake;
 use qd_vm::model::config::Level;
 use qd_vm::model::controller::{Controller, Outcome};
-use qd_vm::model::extras::{ConfigFile, Extras};
-use qd_vm::model::file::CpuSource;
+use qd_vm::model::file::{ConfigFile, CpuSource};
 use qd_vm::model::{Action, Fault, Method, VmConfig};
 use qd_vm::{Console, EngineChoice, Machine, State, StopReason};
 use tokio::sync::watch;
@@ -206,7 +205,6 @@ impl Instance {
                 stage: Arc::clone(&stage),
                 logger: Logger::default(),
                 metrics: Metrics::default(),
-                extras: Extras::default(),
                 mmds: qd_vm::Options::default().mmds,
                 console: settings.console,
                 seccomp: settings.seccomp,
@@ -228,19 +226,9 @@ impl Instance {
         })
     }
 
-    /// Reads a `--config-file` file and any CPU template that it names.
+    /// Reads a `--config-file` file and any CPU template that it names. The template's path is relative to `cwd`.
     /// Fails if a file is unreadable or invalid. The error includes the path and position.
-    pub fn read_config(path: &str) -> Result<VmConfig, Fault> {
-        Instance::read_config_file(path).map(|file| file.config)
-    }
-
-    /// Like [`Instance::read_config`], but also returns the metrics labels and unknown keys.
-    pub fn read_config_file(path: &str) -> Result<ConfigFile, Fault> {
-        Instance::read_config_in(Path::new(""), path)
-    }
-
-    /// As [`Instance::read_config`], with the CPU template's path relative to `cwd`.
-    pub(crate) fn read_config_in(cwd: &Path, path: &str) -> Result<ConfigFile, Fault> {
+    pub fn read_config(cwd: &Path, path: &str) -> Result<ConfigFile, Fault> {
         let text = qd_os::input::read_text(path, MAX_CONFIG_BYTES).map_err(|e| unreadable(path, e))?;
         let mut file = ConfigFile::read(&text).map_err(|e| unreadable(path, e))?;
         let config = &mut file.config;
@@ -292,15 +280,9 @@ impl Instance {
 
     /// Applies a whole configuration without starting the machine.
     pub fn configure(&self, config: VmConfig) -> Result<(), Fault> {
-        self.configure_from(config.into())
-    }
-
-    /// Like [`Instance::configure`], for a file.
-    pub fn configure_from(&self, file: ConfigFile) -> Result<(), Fault> {
         let mut requests = self.requests.lock();
         let requests = &mut *requests;
-        requests.real.extras.labels = file.labels;
-        let done = requests.controller.load(file.config, &mut requests.real);
+        let done = requests.controller.load(config, &mut requests.real);
         *self.shown.lock() = requests.controller.config().clone();
         done
     }
@@ -308,14 +290,9 @@ impl Instance {
     /// Performs an action like the equivalent API request. May block.
     /// Fails if the action is invalid in this state, or fails.
     pub fn act(&self, action: Action) -> Result<Outcome, Fault> {
-        self.act_with(action, Extras::default())
-    }
-
-    fn act_with(&self, action: Action, extras: Extras) -> Result<Outcome, Fault> {
         self.settle();
         let mut requests = self.requests.lock();
         let requests = &mut *requests;
-        requests.real.extras = extras;
         match action {
             Action::Start | Action::SnapshotLoad(_) => self.stopping.store(false, Ordering::SeqCst),
             Action::CtrlAltDel => self.stopping.store(true, Ordering::SeqCst),
@@ -337,14 +314,13 @@ impl Instance {
     pub fn request(&self, method: &str, path: &str, body: Option<&[u8]>) -> ApiResponse {
         let (at, since) = (SystemTime::now(), Instant::now());
         let parsed = match Method::from_name(method) {
-            Some(m) => Extras::split(path, body.unwrap_or_default())
-                .and_then(|(extras, rest)| Ok((Action::parse(m, path, rest.as_deref().or(body))?, extras))),
+            Some(m) => Action::parse(m, path, body),
             None => Err(Fault::Path {
                 method: other_method(method),
                 path: path.chars().take(256).collect(),
             }),
         };
-        let done = parsed.and_then(|(action, extras)| self.act_with(action, extras));
+        let done = parsed.and_then(|action| self.act(action));
         let (answer, fault) = match done {
             Ok(Outcome::Answer(value)) => {
                 let body = Some(value.to_string());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use qd_vm::model::extras::MetricsLabels;
+use qd_vm::model::config;
 use serde_json::{Value, json};
 
 use crate::logger;
@@ -51,11 +51,11 @@ impl Metrics {
         Ok(())
     }
 
-    pub(crate) fn set_labels(&mut self, labels: &MetricsLabels, id: &str) {
-        let id = labels.emit_id.then(|| ("id", json!(id)));
+    pub(crate) fn set_labels(&mut self, settings: &config::Metrics, id: &str) {
+        let id = settings.emit_id.then(|| ("id", json!(id)));
         self.labels = id
             .into_iter()
-            .chain(labels.properties.as_ref().map(|all| ("properties", json!(all))))
+            .chain(settings.properties.as_ref().map(|all| ("properties", json!(all))))
             .collect();
     }
 

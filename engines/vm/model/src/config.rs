@@ -585,9 +585,15 @@ pub struct Logger {
 }
 
 /// `Metrics`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Metrics {
     /// A file or named pipe.
     pub metrics_path: String,
+    /// Whether each line gets the machine's ID as `id`. Not part of `GET /vm/config` or of a snapshot.
+    #[serde(default, skip_serializing)]
+    pub emit_id: bool,
+    /// Labels that each line gets as `properties`. Not part of `GET /vm/config` or of a snapshot.
+    #[serde(default, skip_serializing)]
+    pub properties: Option<std::collections::BTreeMap<String, String>>,
 }

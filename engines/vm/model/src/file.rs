@@ -1,13 +1,31 @@
 //! The whole configuration, in the format of `--config-file` and `GET /vm/config`.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::Fault;
 use crate::config::{
     Balloon, BootSource, Drive, Entropy, Logger, Machine, Metrics, Mmds, NetworkInterface, Serial, Vsock,
 };
 use crate::cpu::CpuConfig;
+
+/// The top-level keys of a configuration file that have a meaning.
+const FILE_KEYS: [&str; 14] = [
+    "drives",
+    "boot-source",
+    "machine-config",
+    "cpu-config",
+    "network-interfaces",
+    "vsock",
+    "balloon",
+    "logger",
+    "metrics",
+    "mmds-config",
+    "entropy",
+    "serial",
+    "pmem",
+    "memory-hotplug",
+];
 
 /// The keys of the file; unknown ones are refused.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -66,5 +84,51 @@ impl VmConfig {
     /// Invalid JSON, or an unknown or missing key. The error includes the line and column.
     pub fn read(text: &str) -> Result<VmConfig, Fault> {
         Ok(serde_json::from_str(text)?)
+    }
+}
+
+/// A configuration file, read as leniently as Firecracker reads it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ConfigFile {
+    /// The machine.
+    pub config: VmConfig,
+    /// Unknown top-level keys, which have no effect.
+    pub ignored_keys: Vec<String>,
+}
+
+impl ConfigFile {
+    /// Parses the text of a file. Fails on invalid JSON, or an unknown or missing key below the top level.
+    pub fn read(text: &str) -> Result<ConfigFile, Fault> {
+        let mut root: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+        let is_unknown = |key: &&String| !FILE_KEYS.contains(&key.as_str());
+        let ignored_keys: Vec<String> = root.keys().filter(is_unknown).cloned().collect();
+        // Only the text gives errors a line and column.
+        let config = if ignored_keys.is_empty() {
+            VmConfig::read(text)?
+        } else {
+            root.retain(|key, _| !ignored_keys.contains(key));
+            serde_json::from_value(root.into())?
+        };
+        Ok(ConfigFile { config, ignored_keys })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unknown_top_level_keys_are_ignored() {
+        let file = ConfigFile::read(r#"{"comment": 1, "metrics": {"metrics_path": "m", "emit_id": true}}"#).unwrap();
+        assert_eq!(file.ignored_keys, ["comment"]);
+        assert!(file.config.metrics.unwrap().emit_id);
+        assert!(ConfigFile::read(r#"{"comment": 1, "entropy": {"comment": 1}}"#).is_err());
+        let expected = FILE_KEYS.map(|key| format!("`{key}`")).join(", ");
+        assert!(
+            VmConfig::read(r#"{"comment": 1}"#)
+                .unwrap_err()
+                .to_string()
+                .contains(&format!("{expected} at line"))
+        );
     }
 }

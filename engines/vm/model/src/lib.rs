@@ -9,7 +9,6 @@
 pub mod config;
 pub mod controller;
 pub mod cpu;
-pub mod extras;
 mod fault;
 pub mod file;
 pub mod request;

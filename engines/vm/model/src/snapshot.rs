@@ -1,8 +1,10 @@
 //! `SnapshotCreateParams` and `SnapshotLoadParams`.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::Fault;
+use crate::config::HugePages;
 
 /// The kind of snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +90,12 @@ pub struct Load {
     pub network_overrides: Vec<NetworkOverride>,
     /// Another socket for vsock.
     pub vsock_override: Option<VsockOverride>,
+    /// Whether the guest's clock advances by the time since the snapshot.
+    #[serde(default)]
+    pub clock_realtime: bool,
+    /// The pages of guest memory. `None`, which the API calls `Snapshot`, keeps the setting of the snapshot.
+    #[serde(default, deserialize_with = "huge_pages")]
+    pub huge_pages: Option<HugePages>,
     /// Other backing files, by drive id. Not part of the API.
     #[serde(skip)]
     pub drive_overrides: std::collections::BTreeMap<String, String>,
@@ -95,6 +103,13 @@ pub struct Load {
     /// request.
     #[serde(skip)]
     pub serial: Option<crate::config::Serial>,
+}
+
+fn huge_pages<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HugePages>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        value if value == "Snapshot" => Ok(None),
+        value => serde_json::from_value(value).map_err(serde::de::Error::custom),
+    }
 }
 
 impl Load {
@@ -118,5 +133,20 @@ impl Load {
     /// Returns whether dirty page tracking is enabled under either field name.
     pub fn dirty(&self) -> bool {
         self.track_dirty_pages || self.enable_diff_snapshots
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_request_chooses_the_clock_and_the_pages() {
+        let parse = |options: &str| serde_json::from_str::<Load>(&format!(r#"{{"snapshot_path": "s", {options}}}"#));
+        let load = parse(r#""clock_realtime": true, "huge_pages": "Snapshot""#).unwrap();
+        assert!(load.clock_realtime);
+        assert_eq!(load.huge_pages, None);
+        assert_eq!(parse(r#""huge_pages": "2M""#).unwrap().huge_pages, Some(HugePages::TwoMiB));
+        assert!(parse(r#""huge_pages": "1G""#).is_err());
     }
 }

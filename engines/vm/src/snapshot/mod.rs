@@ -16,7 +16,6 @@ use qd_vm_devices::virtio::mmio;
 use qd_vm_devices::{Interrupt, i8042, serial};
 use qd_vm_model::VmConfig;
 use qd_vm_model::config::HugePages;
-use qd_vm_model::extras::RestoreOptions;
 use qd_vm_model::snapshot::{BackendType, Create, Load, SnapshotType};
 use serde::{Deserialize, Serialize};
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
@@ -155,29 +154,21 @@ impl Machine {
     /// Builds a paused machine from a snapshot, ignoring `resume_vm`. [`Machine::config`] returns its configuration.
     ///
     /// # Errors
-    /// The files are corrupt or of another version, a device's file, tap or socket cannot be opened, or this host's
-    /// processor is incompatible with the snapshot.
+    /// The files are corrupt or of another version, a device's file, tap or socket cannot be opened, this host's
+    /// processor is incompatible with the snapshot, or the snapshot or its memory backend does not support an option.
     pub fn restore(load: &Load, options: Options) -> Result<Machine, VmError> {
-        Machine::restore_with(load, RestoreOptions::default(), options)
-    }
-
-    /// Like [`Machine::restore`], with a choice of clock and pages.
-    ///
-    /// # Errors
-    /// The same, and an option that the snapshot or its memory backend cannot have.
-    pub fn restore_with(load: &Load, restore: RestoreOptions, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
         let saved: SavedState = file::read(&load.snapshot_path)?;
         let mut config = configured(&saved, load)?;
         let machine = config.machine_config.get_or_insert_default();
-        machine.huge_pages = restore.huge_pages.unwrap_or(machine.huge_pages);
+        machine.huge_pages = load.huge_pages.unwrap_or(machine.huge_pages);
         machine.check().map_err(|e| VmError::Config(e.to_string()))?;
         let pages = machine.huge_pages;
         let backend = load.memory().map_err(|e| VmError::Config(e.to_string()))?;
         let host = probe::host()?;
         let devices = setup::devices(&config, &options.mmds, setup::Startup::Restore)?;
         let (memory, handler) = match backend.backend_type {
-            BackendType::File if restore.huge_pages == Some(HugePages::TwoMiB) => {
+            BackendType::File if load.huge_pages == Some(HugePages::TwoMiB) => {
                 return Err(VmError::Config(
                     "`huge_pages: 2M` needs the Uffd memory backend".to_owned(),
                 ));
@@ -190,7 +181,7 @@ impl Machine {
         }
         let parts = Parts::new(&host, &config, devices, memory, &options)?;
         let cpus = saved.apply(&parts, &load.snapshot_path)?;
-        if restore.clock_realtime {
+        if load.clock_realtime {
             saved.chips.advance_clock(&parts.vm)?;
         }
         parts.generate();

@@ -166,7 +166,7 @@ pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
     };
     run::with_instance(&id, settings, args.api_sock.as_deref(), async |instance| {
         instance.set_engine(args.engine());
-        run::boot(instance, config.into())?;
+        run::boot(instance, config)?;
         let status = if launch.streams == Streams::Pipes {
             pipes::relay(instance).await?
         } else {

@@ -96,7 +96,7 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
-    let mut file = Instance::read_config_file(&a.config_file.display().to_string()).map_err(Failure::failed)?;
+    let mut file = Instance::read_config(Path::new(""), &a.config_file.display().to_string()).map_err(Failure::failed)?;
     let config = &mut file.config;
     // The jail has the files at their own paths and another working directory.
     let boot = config.boot_source.iter_mut();
@@ -111,7 +111,7 @@ pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
         let path = Path::new(SOCKET);
         let _api = Api::listen(path, &instance, Paths::Ours, api::PAYLOAD)
             .context(format_args!("cannot bind {SOCKET} in the jail"))?;
-        instance.configure_from(file).map_err(Failure::failed)?;
+        instance.configure(file.config).map_err(Failure::failed)?;
         run::start(&instance).await?;
         run::serve(&instance, &run::hint(&instance)).await
     })

@@ -11,7 +11,7 @@ use qd_vm_host::{
     Demo, Instance, LifecycleState, OnReboot, Settings,
     api::{self, Api, Paths},
     linux,
-    model::{Action, Fault, extras::ConfigFile},
+    model::{Action, Fault, VmConfig},
     names, shelf,
     vm::{EngineChoice, StopReason},
 };
@@ -69,7 +69,7 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     // Validate before opening a pane, so that errors are printed here.
     let config = match (&a.config_file, a.quick_config()) {
         (Some(file), _) => Some(read_config(file)?),
-        (None, Some(quick)) => Some(quick.config().map_err(Failure::usage)?.into()),
+        (None, Some(quick)) => Some(quick.config().map_err(Failure::usage)?),
         (None, None) if a.api_sock.is_some() => None,
         (None, None) => {
             return Err(Failure::usage(
@@ -150,12 +150,12 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
 }
 
 /// Reads a configuration file and warns of the keys that it ignores.
-pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
-    let file = Instance::read_config_file(&path.display().to_string()).map_err(Failure::failed)?;
+pub(super) fn read_config(path: &Path) -> Result<VmConfig, Failure> {
+    let file = Instance::read_config(Path::new(""), &path.display().to_string()).map_err(Failure::failed)?;
     for key in &file.ignored_keys {
         print_stderr(&format!("warning: {}: unknown key `{key}` is ignored", path.display()));
     }
-    Ok(file)
+    Ok(file.config)
 }
 
 pub(super) fn demo(cli: &Cli, id: Option<&str>, engine: EngineArgs, place: &PlacementArgs) -> Result<(), Failure> {
@@ -170,7 +170,7 @@ pub(super) fn demo(cli: &Cli, id: Option<&str>, engine: EngineArgs, place: &Plac
     let demo = Demo::new().map_err(Failure::failed)?;
     headless(id.unwrap_or("demo"), OnReboot::Stop, None, |vm| {
         vm.set_engine(engine.choice());
-        boot(vm, demo.config().into())
+        boot(vm, demo.config())
     })
 }
 
@@ -190,8 +190,8 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
-    instance.configure_from(file).map_err(Failure::failed)?;
+pub(super) fn boot(instance: &Instance, config: VmConfig) -> Result<(), Failure> {
+    instance.configure(config).map_err(Failure::failed)?;
     instance.act(Action::Start).map_err(|fault| match fault {
         // Omit the API's `Start microvm error` prefix.
         Fault::Start(reason) => Failure::failed(reason),
