@@ -120,7 +120,7 @@ proptest! {
             split(&house, &address, key, *is_raw);
         }
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            let own = Client::connect(std::slice::from_ref(&address), dialer()).await.unwrap();
+            let own = Client::connect(std::slice::from_ref(&address), dialer(), None).await.unwrap();
             let pairs: Vec<_> = keys.iter().map(|key| (key.clone(), key.clone())).collect();
             own.raw_put_all(&pairs).await.unwrap();
             let mut lasting = RawClient::new(&address);

@@ -159,8 +159,8 @@ fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Re
             )));
         }
         let extra = bundle::Attachments::default();
-        let count = bundle::write_with_streams(reader, from, to, &extra, &cli.fronts.exported_streams(), rules, out)
-            .map_err(failure)?;
+        let count =
+            bundle::write(reader, from, to, &extra, &cli.fronts.exported_streams(), rules, out).map_err(failure)?;
         print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
         return Ok(());
     }

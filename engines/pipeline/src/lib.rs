@@ -33,7 +33,7 @@ pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, Tran
 #[cfg(feature = "components")]
 pub use qd_pipeline_local::pane;
 pub use qd_pipeline_model::EventKind;
-pub use replay::{ReplayError, ReplayReport, ReplayStats, replay, replay_with_report};
+pub use replay::{ReplayError, ReplayStats, replay};
 pub use snapshot::{BufferFill, ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};
 pub use tables::{LoadedTables, TablePlan};
 pub use tap::{TapEvent, TapRequest};

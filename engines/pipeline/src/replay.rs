@@ -15,13 +15,6 @@ pub struct ReplayStats {
     pub delivered: u64,
     /// The number of events that are dead letters again.
     pub rejected: u64,
-}
-
-/// The result of a replay, with the letters that needed no delivery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ReplayReport {
-    /// The events that were delivered or rejected.
-    pub stats: ReplayStats,
     /// The number of events that the receiver had already. Their letters are removed.
     pub duplicates: u64,
 }
@@ -41,15 +34,6 @@ pub fn replay<'a>(
     sink: &'a SinkPlan,
     log: &'a InternalLog,
 ) -> BoxFuture<'a, Result<ReplayStats, ReplayError>> {
-    Box::pin(async move { Ok(replay_with_report(plan, sink, log).await?.stats) })
-}
-
-/// As [`replay`], and also counts duplicates.
-pub fn replay_with_report<'a>(
-    plan: &'a Plan,
-    sink: &'a SinkPlan,
-    log: &'a InternalLog,
-) -> BoxFuture<'a, Result<ReplayReport, ReplayError>> {
     Box::pin(async move {
         let id = &sink.common.id;
         let failed = |reason: String| ReplayError {
@@ -87,11 +71,10 @@ pub fn replay_with_report<'a>(
             }
         }
         claimed.remove().map_err(|error| failed(error.to_string()))?;
-        let stats = ReplayStats {
+        Ok(ReplayStats {
             delivered: telemetry.counter("component_sent_events_total").get(),
             rejected: telemetry.counter("component_dead_letter_events_total").get(),
-        };
-        let duplicates = telemetry.counter(DUPLICATE_EVENTS).get();
-        Ok(ReplayReport { stats, duplicates })
+            duplicates: telemetry.counter(DUPLICATE_EVENTS).get(),
+        })
     })
 }

@@ -18,7 +18,7 @@ pub(crate) const SCHEME: LogScheme = LogScheme::new("kube", |location, shown| {
     if !LogSelector::is_selector(&location) {
         let log: LogLocation = location.parse()?;
         return Ok(LogStream::new(log.label(), move |out, status| {
-            log.follow_in(cluster, out, status)
+            log.follow(cluster, out, status)
         }));
     }
     let selector: LogSelector = location.parse()?;
@@ -39,7 +39,7 @@ async fn follow_pods(
 ) -> io::Result<()> {
     let watch_status = FollowStatus::default();
     let mut logs = selector
-        .watch_in(cluster, watch_status.clone())
+        .watch(cluster, watch_status.clone())
         .await
         .map_err(io::Error::other)?;
     let (mut streams, mut ended) = (JoinSet::<(u32, String)>::new(), VecDeque::new());

@@ -16,7 +16,7 @@ fn writer(address: &str) -> KeyWriter {
         let endpoints = endpoints.clone();
         let connected = Arc::clone(&connected);
         Box::pin(async move {
-            let connect = || Client::connect(&endpoints, Dialer::default());
+            let connect = || Client::connect(&endpoints, Dialer::default(), None);
             let client = connected.get_or_try_init(connect).await?;
             client.put(key.as_bytes(), Some(value.as_bytes())).await?;
             Ok(())

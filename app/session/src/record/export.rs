@@ -264,9 +264,7 @@ impl Records {
                 let (recording, track) = (self.recording()?, self.track(pane).ok_or(NO_TRACK)?);
                 Box::new(move || {
                     let reader = recording.open()?;
-                    let count = write_whole(&path, |out| {
-                        export::redacted_asciicast(&reader, track, from, to, &rules, out)
-                    })?;
+                    let count = write_whole(&path, |out| export::asciicast(&reader, track, from, to, &rules, out))?;
                     report(&path, count, omissions(&recording, &reader))
                 })
             }
@@ -279,7 +277,7 @@ impl Records {
                 };
                 Box::new(move || {
                     let reader = recording.open()?;
-                    let count = write_whole(&path, |out| export::redacted_json_lines(&reader, &query, &rules, out))?;
+                    let count = write_whole(&path, |out| export::json_lines(&reader, &query, &rules, out))?;
                     report(&path, count, omissions(&recording, &reader))
                 })
             }
@@ -353,8 +351,7 @@ impl Records {
                 tracks: tracks.as_deref(),
             };
             let reader = recording.open()?;
-            let count = bundle::write_with_streams(&reader, from, to, &extra, &streams, &rules, path)
-                .map_err(Error::refused)?;
+            let count = bundle::write(&reader, from, to, &extra, &streams, &rules, path).map_err(Error::refused)?;
             report(path, count, omissions(&recording, &reader))
         })
     }

@@ -298,7 +298,7 @@ impl Session {
     }
 
     fn on_key(&mut self, client: u32, key: &KeyEvent) {
-        qd_core::courtesy::key_pressed();
+        qd_core::input_priority::key_pressed();
         if !self.chrome.has_password_prompt() {
             self.plugins.note_key(&self.panes);
         }

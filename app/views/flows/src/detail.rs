@@ -2,7 +2,8 @@
 
 use qd_core::Bytes;
 use qd_kit::{Detail, Line, field, format::duration, line};
-use qd_proxy_content::{Body, Kind, Limits, Rules, escape, show};
+use qd_os::text::escape_line;
+use qd_proxy_content::{Body, Kind, Limits, Rules, show};
 use qd_proxy_telemetry::{
     Message,
     export::redact_flow,
@@ -121,7 +122,10 @@ pub(crate) fn fetches(flow: &StoredFlow) -> Vec<Line> {
         lines.push(field("duration", took));
         if !record.endpoint.is_empty() {
             let attempts = qd_kit::format::plural(fetch.attempts().into(), "attempt");
-            lines.push(field("endpoint", format!("{}, {attempts}", escape(&record.endpoint))));
+            lines.push(field(
+                "endpoint",
+                format!("{}, {attempts}", escape_line(&record.endpoint)),
+            ));
         }
         for section in [response(&fetch, None), request(&fetch, None)] {
             lines.push(Vec::new());
@@ -137,8 +141,8 @@ pub(crate) fn fetches(flow: &StoredFlow) -> Vec<Line> {
 fn headers(fields: &[(String, Vec<u8>)]) -> Vec<Line> {
     let rules = Rules::default();
     let header = |(name, value): &(String, Vec<u8>)| {
-        let value = escape(&rules.header(name, &String::from_utf8_lossy(value)));
-        vec![(format!("{}: ", escape(name)), Role::TextDim), (value, Role::Text)]
+        let value = escape_line(&rules.header(name, &String::from_utf8_lossy(value)));
+        vec![(format!("{}: ", escape_line(name)), Role::TextDim), (value, Role::Text)]
     };
     fields.iter().map(header).collect()
 }
@@ -222,8 +226,8 @@ fn request(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
         return body(flow, BodySide::Request, format);
     }
     let mut lines = vec![vec![
-        (format!("{} ", escape(&record.method)), Role::TextInfo),
-        (escape(&record.path), Role::Text),
+        (format!("{} ", escape_line(&record.method)), Role::TextInfo),
+        (escape_line(&record.path), Role::Text),
         (format!(" {}", flow.http_version()), Role::TextDim),
     ]];
     lines.extend(message(flow, BodySide::Request, format));
@@ -239,7 +243,7 @@ fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
     lines.extend(flow.origin.iter().flat_map(|origin| origin.response_preface()));
     if !record.error.is_empty() {
         let text = format!("{}: {}", record.error, flow.error_detail());
-        lines.push(line(escape(&text), Role::TextError));
+        lines.push(line(escape_line(&text), Role::TextError));
     }
     if flow.is_opaque() {
         return [lines, body(flow, BodySide::Response, format)].concat();
@@ -260,7 +264,7 @@ fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
         first.extend(
             record
                 .grpc_message()
-                .map(|text| (format!(": {}", escape(&text)), Role::TextError)),
+                .map(|text| (format!(": {}", escape_line(&text)), Role::TextError)),
         );
     }
     lines.push(first);

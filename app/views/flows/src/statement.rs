@@ -1,7 +1,7 @@
 //! Observed flows that are not HTTP requests, such as SQL statements. The record's `path` holds their whole text.
 
 use qd_kit::{Detail, Line, line};
-use qd_proxy_content::escape;
+use qd_os::text::escape_line;
 use qd_ui::Role;
 
 use crate::{StoredFlow, stored_flow::Target};
@@ -17,7 +17,7 @@ impl StoredFlow {
         if self.is_http() {
             self.title()
         } else {
-            escape(&self.record().path)
+            escape_line(&self.record().path)
         }
     }
 }

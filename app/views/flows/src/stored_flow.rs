@@ -313,7 +313,7 @@ impl StoredFlow {
                 .src
                 .map_or_else(|| "TCP".to_owned(), |src| format!("TCP from {src}"));
         }
-        qd_proxy_content::escape(&format!("{} {}", self.record().method, self.record().url()))
+        qd_os::text::escape_line(&format!("{} {}", self.record().method, self.record().url()))
     }
 }
 

@@ -25,8 +25,6 @@ pub mod units;
 pub use blocking_poll::BlockingPoll;
 pub use clock::{Clock, Cursor, Instant, RealClock, TimeCursor, VirtualClock};
 pub use filter::{Fields, Filter, Schema};
-#[doc(hidden)]
-pub use input_priority as courtesy;
 pub use pages::PageBuffer;
 pub use publish::{Wake, WakeGuard, Wakers, WatchCell};
 pub use record::{Key, Record, RecordBuilder, Severity, SourceId, Value, ValueRef};

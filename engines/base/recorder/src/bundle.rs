@@ -33,44 +33,15 @@ pub struct Attachments<'a> {
     pub tracks: Option<&'a [Track]>,
 }
 
-/// Writes the range `from..=to` as a bundle, replacing any file at `path`.
+/// Writes the range `from..=to` as a bundle, replacing any file at `path`. Returns the number of redacted secrets, and
+/// leaves damage to [`Reader::damage`].
+///
+/// The caller redacts the files of `extra`, since it knows their syntax. `streams` are included from their last keyframe
+/// before the range. Other streams are left out, since they cannot be redacted.
 ///
 /// # Errors
-/// Fails, leaving the old file untouched, if the recording cannot be read or the bundle cannot be written. Also fails
-/// if the recording is damaged, after writing its readable parts.
+/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
 pub fn write(
-    recording: &Reader,
-    from: Timestamp,
-    to: Timestamp,
-    extra: &Attachments<'_>,
-    path: &Path,
-) -> Result<(), RecorderError> {
-    write_redacted(recording, from, to, extra, &Redaction::default(), path)?;
-    recording.check_damage()
-}
-
-/// Like [`write()`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
-/// The caller redacts the files of `extra`, since it knows their syntax.
-///
-/// # Errors
-/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
-pub fn write_redacted(
-    recording: &Reader,
-    from: Timestamp,
-    to: Timestamp,
-    extra: &Attachments<'_>,
-    rules: &Redaction,
-    path: &Path,
-) -> Result<u64, RecorderError> {
-    write_with_streams(recording, from, to, extra, &[], rules, path)
-}
-
-/// Like [`write_redacted`], and includes these streams from their last keyframe before the range. Other streams are left
-/// out, since they cannot be redacted.
-///
-/// # Errors
-/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
-pub fn write_with_streams(
     recording: &Reader,
     from: Timestamp,
     to: Timestamp,

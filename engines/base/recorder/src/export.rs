@@ -36,14 +36,9 @@ pub fn json(record: &Record) -> serde_json::Value {
     })
 }
 
-/// Writes the matching records as JSON lines, oldest first.
-pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::Result<()> {
-    redacted_json_lines(reader, query, &Redaction::default(), out)?;
-    reader.check_damage().map_err(io::Error::other)
-}
-
-/// Like [`json_lines`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
-pub fn redacted_json_lines(reader: &Reader, query: &Query, rules: &Redaction, out: &mut impl Write) -> io::Result<u64> {
+/// Writes the matching records as JSON lines, oldest first. Returns the number of redacted secrets, and leaves damage to
+/// [`Reader::damage`].
+pub fn json_lines(reader: &Reader, query: &Query, rules: &Redaction, out: &mut impl Write) -> io::Result<u64> {
     let (mut redactor, mut count) = (RecordRedactor::default(), 0);
     let mut written = Ok(());
     let read = reader.scan(
@@ -61,27 +56,12 @@ pub fn redacted_json_lines(reader: &Reader, query: &Query, rules: &Redaction, ou
     read.map_err(io::Error::other).and(written).map(|()| count)
 }
 
-/// Writes a tape from `from` to `to` as asciicast v2. The output leading up to `from` is played at time 0.
+/// Writes a tape from `from` to `to` as asciicast v2. The output leading up to `from` is played at time 0. Returns the
+/// number of redacted secrets, and leaves damage to [`Reader::damage`].
 ///
 /// # Errors
 /// Fails if the tape has no data in that range, the recording cannot be read, or `out` cannot be written.
 pub fn asciicast(
-    reader: &Reader,
-    track: Track,
-    from: Timestamp,
-    to: Timestamp,
-    out: &mut impl Write,
-) -> io::Result<()> {
-    redacted_asciicast(reader, track, from, to, &Redaction::default(), out)?;
-    reader.check_damage().map_err(io::Error::other)
-}
-
-/// Like [`asciicast`], with custom rules. Returns the number of redacted secrets, and leaves damage to
-/// [`Reader::damage`].
-///
-/// # Errors
-/// Fails if the tape has no data in that range, the recording cannot be read, or `out` cannot be written.
-pub fn redacted_asciicast(
     reader: &Reader,
     track: Track,
     from: Timestamp,

@@ -240,7 +240,7 @@ fn a_bundle_has_its_time_range_and_the_preceding_keyframe() {
         tracks: None,
     };
     let (from, to) = (Timestamp(T0 + 3 * SECOND), Timestamp(T0 + 4 * SECOND));
-    bundle::write(&reader, from, to, &extra, &out).unwrap();
+    bundle::write(&reader, from, to, &extra, &[], &qd_recorder::Redaction::default(), &out).unwrap();
     let carried = Reader::open(&out).unwrap();
     assert_eq!(text(&carried, Track(1), 4).unwrap(), "1234");
     assert_eq!(find(&carried, ""), ["at 3", "at 4"]);
@@ -355,7 +355,15 @@ fn a_tape_leaves_as_asciicast() {
     recorder.resized(Track(1), at(4), 100, 30);
     recorder.close();
     let mut cast = Vec::new();
-    qd_recorder::export::asciicast(&Reader::open(&path).unwrap(), Track(1), at(1), at(9), &mut cast).unwrap();
+    qd_recorder::export::asciicast(
+        &Reader::open(&path).unwrap(),
+        Track(1),
+        at(1),
+        at(9),
+        &qd_recorder::Redaction::default(),
+        &mut cast,
+    )
+    .unwrap();
     let lines: Vec<serde_json::Value> = String::from_utf8(cast)
         .unwrap()
         .lines()

@@ -33,6 +33,8 @@ pub struct ExecOptions {
     pub env: Vec<String>,
     /// `USER[:GROUP]` (default: the container's).
     pub user: Option<String>,
+    /// The working directory (default: the container's).
+    pub workdir: Option<String>,
 }
 
 /// The streams of a program in a container.
@@ -131,20 +133,9 @@ impl Client {
     }
 
     /// Runs a program in a daemon's container, and returns its exit code.
-    pub async fn exec(&self, id: &str, options: ExecOptions, io: ExecIo) -> Result<u8, Error> {
-        self.exec_in(id, None, options, io).await
-    }
-
-    /// Like [`Client::exec`], in a working directory (default: the container's).
-    pub async fn exec_in(
-        &self,
-        id: &str,
-        workdir: Option<&str>,
-        options: ExecOptions,
-        mut io: ExecIo,
-    ) -> Result<u8, Error> {
+    pub async fn exec(&self, id: &str, options: ExecOptions, mut io: ExecIo) -> Result<u8, Error> {
         if let Backend::Cri(runtime) = &self.backend {
-            return runtime.exec(id, workdir, options, io).boxed().await;
+            return runtime.exec(id, options, io).boxed().await;
         }
         let daemon = self.daemon()?;
         let config = ExecConfig {
@@ -160,7 +151,7 @@ impl Client {
             cmd: Some(options.command),
             env: Some(options.env),
             user: options.user,
-            working_dir: workdir.map(str::to_owned),
+            working_dir: options.workdir,
             ..ExecConfig::default()
         };
         let exec = daemon.docker.create_exec(id, config).await?.id;

@@ -120,6 +120,8 @@ pub struct Catalog {
     pub failed_groups: Vec<String>,
     /// The namespaces, or `None` if they cannot be listed.
     pub namespaces: Option<Vec<String>>,
+    /// Each category, such as `all`, with one of its kinds.
+    pub(crate) categories: Vec<(String, Arc<Resource>)>,
 }
 
 impl Catalog {
@@ -143,31 +145,22 @@ impl Catalog {
             failed_groups: self.failed_groups.clone(),
         })
     }
-}
 
-/// A [`Catalog`] with the categories of its kinds, such as `all`.
-#[derive(Default)]
-pub(crate) struct Discovery {
-    pub(crate) catalog: Catalog,
-    categories: Vec<(String, Arc<Resource>)>,
-}
-
-impl Discovery {
     /// Finds the kinds of a category, or else one kind by [`Catalog::resolve`].
     pub(crate) fn expand(&self, typed: &str) -> Result<Vec<Arc<Resource>>, Error> {
         let members = self.categories.iter().filter(|(category, _)| category == typed);
         match Vec::from_iter(members.map(|(_, resource)| Arc::clone(resource))) {
-            members if members.is_empty() => Ok(vec![self.catalog.resolve(typed)?]),
+            members if members.is_empty() => Ok(vec![self.resolve(typed)?]),
             members => Ok(members),
         }
     }
 
     fn add(&mut self, group: &str, version: &str, listing: Option<&Value>) {
         let Some(listing) = listing else {
-            return self.catalog.failed_groups.push(format!("{group}/{version}"));
+            return self.failed_groups.push(format!("{group}/{version}"));
         };
         for entry in array(&listing["resources"]) {
-            let resources = &mut self.catalog.resources;
+            let resources = &mut self.resources;
             if let Some(new) = Resource::from_json(entry, group, version).map(Arc::new)
                 && !resources
                     .iter()
@@ -209,11 +202,7 @@ fn group_path(group: &str, version: &str) -> String {
 
 /// Finds all kinds. An API group that fails is recorded and skipped.
 pub(crate) async fn discover(client: &Client) -> Result<Catalog, ClientError> {
-    Ok(discover_with_categories(client).await?.catalog)
-}
-
-pub(crate) async fn discover_with_categories(client: &Client) -> Result<Discovery, ClientError> {
-    let mut found = Discovery::default();
+    let mut found = Catalog::default();
     found.add("", "v1", Some(&client.get("/api/v1").await?));
     let groups: Value = serde_json::from_slice(&client.get_bytes("/apis", AGGREGATED).await?)?;
     for group in array(&groups["items"]) {

@@ -287,15 +287,15 @@ pub fn fetch_manifests<'a>(client: &'a Client, selection: &'a Selection) -> BoxF
 
 /// Returns whether the cluster has a resource type or category with this name.
 pub fn has_type<'a>(client: &'a Client, name: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
-    Box::pin(async move { Ok(discovery::discover_with_categories(client).await?.expand(name).is_ok()) })
+    Box::pin(async move { Ok(discovery::discover(client).await?.expand(name).is_ok()) })
 }
 
 /// Returns each run of arguments of one type, with its names.
 async fn resolve<'a>(client: &Client, selection: &'a Selection) -> Result<Vec<(Arc<Resource>, Vec<&'a str>)>, Error> {
     let needs_discovery = (selection.items.iter()).any(|(kind, _)| Catalog::default().resolve(kind).is_err());
-    let mut found = discovery::Discovery::default();
+    let mut found = Catalog::default();
     if needs_discovery {
-        found = discovery::discover_with_categories(client).await?;
+        found = discovery::discover(client).await?;
     }
     let mut groups = Vec::<(Arc<Resource>, Vec<&str>)>::new();
     for (kind, name) in &selection.items {

@@ -42,7 +42,7 @@ fn windows_of_two_writers_load_at_each_time_and_are_redacted_again_on_export() {
         assert_eq!(load(&reader, FLEET_STREAM, at(second)).unwrap(), []);
     }
     let (rules, extra) = (Redaction::with(["acme"]).unwrap(), bundle::Attachments::default());
-    bundle::write_with_streams(&reader, at(70), at(80), &extra, &[FLEET_STREAM], &rules, &exported).unwrap();
+    bundle::write(&reader, at(70), at(80), &extra, &[FLEET_STREAM], &rules, &exported).unwrap();
     let loaded = load(&Reader::open(&exported).unwrap(), FLEET_STREAM, at(75)).unwrap();
     assert_eq!(loaded[0], window("a", [quote("10"), quote("[redacted]")]));
 }

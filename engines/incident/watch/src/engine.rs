@@ -20,7 +20,7 @@ use crate::{
     Inspector, Monitor, Update,
     feed::Feed,
     finding_schema,
-    record::record_with_incident,
+    record::finding_record,
     root::{self, HelperMessage},
 };
 
@@ -102,7 +102,7 @@ impl Engine for HostEngine {
                     mono,
                 };
                 for event in &update.events {
-                    records.offer(record_with_incident(&source, at, event, monitor.window()));
+                    records.offer(finding_record(&source, at, event, monitor.window()));
                 }
             };
             let mut sampling = SamplingLoop {
@@ -175,7 +175,7 @@ impl SamplingLoop<'_> {
                     .notices
                     .insert(0, format!("The root helper sends no samples: {error}."));
             }
-            let update = self.monitor.update_with_evidence(sample, &evidence, mono);
+            let update = self.monitor.update(sample, &evidence, mono);
             self.publish_containers(&evidence.containers);
             (self.publish)(&self.monitor, &update, inspector.changes(), mono, false);
             due = next_sample(due, &update, started);

@@ -70,7 +70,7 @@ impl Inspector {
         let collected = self
             .collectors
             .as_mut()
-            .map(|collectors| collectors.collect_with_details(&mut sample, Arc::clone(&details)));
+            .map(|collectors| collectors.collect(&mut sample, Arc::clone(&details)));
         let mut evidence = collected.unwrap_or_default();
         if self.sampler.is_scoped() {
             self.apply_scope(&sample, &mut evidence);

@@ -21,6 +21,6 @@ pub use inspector::Inspector;
 pub use monitor::{Monitor, TREND_PERIOD, Update};
 pub use qd_watch_evidence::Tracing;
 pub use record::{finding_record, finding_schema};
-pub use report::{PostMortem, checked_areas, is_problem, report, report_with_facts};
+pub use report::{PostMortem, checked_areas, is_problem, report};
 pub use root::{root_sample, serve_root_request};
 pub use secrets::{read_all_service_secrets, read_service_secrets};

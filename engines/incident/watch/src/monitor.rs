@@ -46,18 +46,12 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Adds a sample that was taken at the monotonic time `at`, which does not advance during a suspend.
-    pub fn update(&mut self, sample: Sample, at: Mono) -> Update {
-        self.update_with_evidence(sample, &Evidence::default(), at)
-    }
-
-    /// Adds a sample as [`Monitor::update`] does, with the evidence that was collected beside it.
-    pub fn update_with_evidence(&mut self, sample: Sample, evidence: &Evidence, at: Mono) -> Update {
+    /// Adds a sample with the evidence that was collected beside it. `at` is the monotonic time of the sample, which
+    /// does not advance during a suspend.
+    pub fn update(&mut self, sample: Sample, evidence: &Evidence, at: Mono) -> Update {
         let sample = Arc::new(sample);
         self.containers.update(&sample);
-        let events = self
-            .detector
-            .update_with_evidence(&sample, evidence, &|id| self.containers.get(id));
+        let events = self.detector.update(&sample, evidence, &|id| self.containers.get(id));
         let findings = self.detector.findings();
         self.push(sample, findings, events, at)
     }

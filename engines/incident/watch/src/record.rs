@@ -27,17 +27,12 @@ pub fn finding_schema() -> Schema {
         .with("evidence", FieldType::Text, "the figures behind a finding")
 }
 
-/// Builds the record for the beginning or end of a finding.
+/// Builds the record for the beginning or end of a finding, with the incident that `window` gives for it.
 ///
 /// `at` should be the time of the sample that caused the event, so that the history at the record's time contains it.
 /// The start is in the field `began`, because `since:` is a directive of the filter language.
 #[must_use]
-pub fn finding_record(source: &SourceId, at: Instant, event: &FindingEvent) -> Record {
-    record_with_incident(source, at, event, &Window::default())
-}
-
-/// Builds the record of [`finding_record`], with the incident that the sample's facts give for the finding.
-pub(crate) fn record_with_incident(source: &SourceId, at: Instant, event: &FindingEvent, window: &Window) -> Record {
+pub fn finding_record(source: &SourceId, at: Instant, event: &FindingEvent, window: &Window) -> Record {
     let (finding, name, severity, prefix) = match event {
         FindingEvent::Began(finding) => (finding, "finding-began", finding.severity, ""),
         FindingEvent::Ended(finding) => (finding, "finding-ended", Severity::Info, "ended: "),

@@ -38,20 +38,10 @@ pub fn is_problem(finding: &Finding) -> bool {
     finding.ended.is_none() && finding.severity >= Severity::Warn
 }
 
-/// Returns the page of [`report_with_facts`] without facts, so that its verdict does not consider what was hidden.
-#[must_use]
-pub fn report(state: &HostState, changes: &[Change], rules: &Redactor) -> String {
-    render(state, None, changes, rules)
-}
-
 /// Returns a page with the verdict, the findings, the changes, and what could not be seen. `changes` must have the
-/// newest first.
+/// newest first. Without `facts`, the verdict does not consider what was hidden.
 #[must_use]
-pub fn report_with_facts(state: &HostState, facts: &HostFacts, changes: &[Change], rules: &Redactor) -> String {
-    render(state, Some(facts), changes, rules)
-}
-
-fn render(state: &HostState, facts: Option<&HostFacts>, changes: &[Change], rules: &Redactor) -> String {
+pub fn report(state: &HostState, facts: Option<&HostFacts>, changes: &[Change], rules: &Redactor) -> String {
     let (sample, machine) = (&state.sample, &state.sample.machine);
     let mut page = Page {
         rules,

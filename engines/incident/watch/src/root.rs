@@ -219,7 +219,7 @@ fn stream_updates(tracing: Tracing, channel: &Channel) -> io::Result<()> {
         let (started, mono) = (Instant::now(), clock.mono());
         let (sample, mut evidence) = inspector.inspect();
         evidence.conditions.extend_from_slice(&conditions);
-        let update = monitor.update_with_evidence(sample, &evidence, mono);
+        let update = monitor.update(sample, &evidence, mono);
         let changes = inspector.changes();
         let is_sent = (sent_changes.replace(Arc::clone(changes))).is_some_and(|sent| Arc::ptr_eq(&sent, changes));
         // Without facts, the session shows the findings but no green verdict.
@@ -244,7 +244,7 @@ mod tests {
         type OlderUpdate = (Sample, Vec<Finding>, Vec<WireEvent>, Option<Vec<WireChange>>);
         let mut monitor = Monitor::default();
         let (sample, evidence) = Inspector::default().inspect();
-        let update = monitor.update_with_evidence(sample, &evidence, RealClock::new().mono());
+        let update = monitor.update(sample, &evidence, RealClock::new().mono());
         let facts = FactEncoder::default()
             .encode(std::slice::from_ref(monitor.window()), None)
             .unwrap();

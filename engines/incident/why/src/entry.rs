@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use qd_core::Severity;
 use qd_diagnosis::{Endpoint, Entity, EntityKind};
-use qd_watch_evidence::{FoundLog, files::modified, find_logs};
+use qd_inspect::files::modified;
+use qd_watch_evidence::{FoundLog, find_logs};
 use url::Url;
 
 use crate::{Target, TargetError, scene::Scene, services, symptom::RECENT};

@@ -189,7 +189,7 @@ impl Observer {
         let (sample, evidence) = inspector.inspect();
         let mut sample = Arc::new(sample);
         names.update(&sample);
-        detector.update_with_evidence(&sample, &evidence, &|id| names.get(id));
+        detector.update(&sample, &evidence, &|id| names.get(id));
         // Root uses its privileges on a socket's owner, which must then be certain.
         if !qd_root::is_root() {
             infer_owners(Arc::make_mut(&mut sample));

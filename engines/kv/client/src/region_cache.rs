@@ -118,17 +118,9 @@ pub(crate) fn is_transient(s: &tonic::Status) -> bool {
 
 impl Client {
     /// Connects to a cluster through its PD endpoints, and stays with that cluster.
+    /// With a cluster ID, it skips the endpoints of other clusters.
     /// Fails if no endpoint is reachable, or if they belong to different clusters.
-    pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
-        Self::connect_to_cluster(endpoints, dialer, None).await
-    }
-
-    /// Like [`Client::connect`]. With a cluster ID, it skips the endpoints of other clusters.
-    pub async fn connect_to_cluster(
-        endpoints: &[String],
-        dialer: Dialer,
-        cluster: Option<u64>,
-    ) -> Result<Self, ClientError> {
+    pub async fn connect(endpoints: &[String], dialer: Dialer, cluster: Option<u64>) -> Result<Self, ClientError> {
         let pd = find(endpoints, &dialer, cluster).await?;
         Ok(Self(
             Arc::new(Inner {

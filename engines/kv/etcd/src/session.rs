@@ -279,18 +279,9 @@ impl Session {
     }
 
     /// Calls `changed` with the key, value and revision of every change below a prefix after `since`, or from now on.
-    /// Reconnects after an outage. Ends if the cluster refuses the watch, or has compacted changes that were not read yet.
+    /// Reconnects after an outage, and calls `notify` when the connection is lost or back. Ends if the cluster refuses
+    /// the watch, or has compacted changes that were not read yet.
     pub async fn watch(
-        &self,
-        prefix: &[u8],
-        since: Option<u64>,
-        changed: impl FnMut(&[u8], Option<&[u8]>, u64),
-    ) -> CommandError {
-        self.watch_with_notices(prefix, since, changed, |_| {}).await
-    }
-
-    /// Like [`Session::watch`], and calls `notify` when the connection is lost or back.
-    pub async fn watch_with_notices(
         &self,
         prefix: &[u8],
         since: Option<u64>,

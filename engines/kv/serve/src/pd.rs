@@ -416,6 +416,6 @@ impl Frontend {
         let routes = on!(routes members region region_by_id scan_regions store stores raise_safe_point safe_point alloc_id
             previous_region gc_state config split_regions keyspace more_timestamps);
         let front = self.clone();
-        routes.on_stream(move |r| front.clone().tso(r))
+        routes.on_stream(move |_, r| front.clone().tso(r))
     }
 }

@@ -546,7 +546,7 @@ impl Frontend {
                     status: health::SERVING,
                 })
             })
-            .on_stream_with_routes(move |routes, batches| {
+            .on_stream(move |routes, batches| {
                 let front = front.clone();
                 batch::serve(routes, batches, async move { front.0.http.stopped().await })
             })

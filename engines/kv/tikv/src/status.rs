@@ -124,12 +124,7 @@ impl Probe {
     async fn connect(&mut self) -> Result<Client, String> {
         // PD's other members are known only after a first connection, and count only with that cluster's ID.
         let expected = self.cluster.filter(|_| self.endpoints.len() > self.configured);
-        let client = within(Client::connect_to_cluster(
-            &self.endpoints,
-            self.dialer.clone(),
-            expected,
-        ))
-        .await?;
+        let client = within(Client::connect(&self.endpoints, self.dialer.clone(), expected)).await?;
         let (shown, found) = (*self.cluster.get_or_insert(client.cluster()), client.cluster());
         if shown != found {
             return Err(format!(

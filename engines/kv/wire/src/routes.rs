@@ -153,19 +153,9 @@ impl Routes {
         self.with(C::PATH, Method::Unary(Handler::new(f)))
     }
 
-    /// Adds a handler for a bidirectional streaming method.
+    /// Adds a handler for a bidirectional streaming method. It receives the routes, so that it can call other methods.
     #[must_use]
     pub fn on_stream<C, F>(self, f: F) -> Self
-    where
-        C: Call,
-        F: Fn(Streaming<C>) -> Messages<C::Reply> + Clone + Send + Sync + 'static,
-    {
-        self.on_stream_with_routes(move |_, requests| f(requests))
-    }
-
-    /// Like [`Routes::on_stream`], for a handler that calls other methods.
-    #[must_use]
-    pub fn on_stream_with_routes<C, F>(self, f: F) -> Self
     where
         C: Call,
         F: Fn(Routes, Streaming<C>) -> Messages<C::Reply> + Clone + Send + Sync + 'static,

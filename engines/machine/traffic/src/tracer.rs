@@ -32,8 +32,7 @@ impl Tracer {
     pub(crate) fn start(budget: Budget, pids: &HashSet<u32>) -> Result<Self, LoadError> {
         let mut config = TrafficConfig::default();
         config.limits.max_body = MAX_BODY_BYTES;
-        let mut probe =
-            TrafficProbe::start_with_tls_of(&Target::default(), config, &Vec::from_iter(pids.iter().copied()))?;
+        let mut probe = TrafficProbe::start(&Target::default(), config, &Vec::from_iter(pids.iter().copied()))?;
         probe.set_budget(budget);
         Ok(Self {
             coverage: probe.coverage(),

@@ -213,7 +213,9 @@ impl ShortConfig {
                 return Err(ShortError::NoHttpRoute);
             };
             for rule in &mut route.rules {
-                rule.value.filters.extend(self.filters.iter().cloned().map(Spanned::new));
+                rule.value
+                    .filters
+                    .extend(self.filters.iter().cloned().map(Spanned::new));
             }
         }
         Ok(config)

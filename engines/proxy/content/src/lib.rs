@@ -21,7 +21,7 @@ mod websocket;
 
 pub use decode::{DecodedBody, MAX_ENCODINGS, StopReason, decode};
 pub use export::{RedactedBody, redact_body};
-pub use out::{Limits, escape};
+pub use out::Limits;
 pub use redact::{REDACTION_MARKER, Rules};
 pub use search::searched_text;
 pub use stream::{StreamFraming, StreamLog, StreamRecorder};

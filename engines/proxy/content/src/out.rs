@@ -1,6 +1,6 @@
 //! Bounded line output without control characters.
 
-pub use qd_os::text::escape_line as escape;
+use qd_os::text::escape_line;
 
 use crate::redact::Rules;
 
@@ -48,7 +48,7 @@ impl<'a> LineWriter<'a> {
         // Deeper indentation would not help the reader.
         let margin = "  ".repeat(indent.min(32));
         let redacted = self.rules.redact(text);
-        let plain = escape(&redacted);
+        let plain = escape_line(&redacted);
         let mut rest = plain.as_str();
         loop {
             if self.lines.len() >= self.limits.lines {
@@ -87,9 +87,9 @@ mod tests {
 
     #[test]
     fn nothing_reaches_a_terminal() {
-        assert_eq!(escape("a\x1b[2Jb\x07\u{9b}"), "a\\x1b[2Jb\\x07\\x9b");
-        assert_eq!(escape("x\u{202e}y\u{200b}"), "x\\u{202e}y\\u{200b}");
-        assert_eq!(escape("größe\t"), "größe\\t");
+        assert_eq!(escape_line("a\x1b[2Jb\x07\u{9b}"), "a\\x1b[2Jb\\x07\\x9b");
+        assert_eq!(escape_line("x\u{202e}y\u{200b}"), "x\\u{202e}y\\u{200b}");
+        assert_eq!(escape_line("größe\t"), "größe\\t");
     }
 
     #[test]

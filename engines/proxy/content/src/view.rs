@@ -117,8 +117,12 @@ pub fn show(body: &Body<'_>, choice: Option<Kind>, rules: &Rules, limits: Limits
     match &decoded.stopped {
         None => {}
         Some(StopReason::Limit) => notes.push(format!("truncated: more than {} bytes when decoded", limits.decoded)),
-        Some(StopReason::Broken(why)) => notes.push(format!("the encoding ends early: {}", crate::escape(why))),
-        Some(StopReason::Unknown(name)) => notes.push(format!("unsupported encoding `{}`", crate::escape(name))),
+        Some(StopReason::Broken(why)) => {
+            notes.push(format!("the encoding ends early: {}", qd_os::text::escape_line(why)))
+        }
+        Some(StopReason::Unknown(name)) => {
+            notes.push(format!("unsupported encoding `{}`", qd_os::text::escape_line(name)))
+        }
     }
     let limit = limits.decoded.min(decoded.bytes.len());
     let inner = Body {

@@ -12,7 +12,8 @@ use qd_core::{
     supervise::{Context, Engine, Health, Request},
 };
 use qd_os::handover;
-use qd_proxy_content::{Rules, escape};
+use qd_os::text::escape_line;
+use qd_proxy_content::Rules;
 use qd_proxy_policy::fault::FaultError;
 use tokio::time::MissedTickBehavior;
 
@@ -177,7 +178,7 @@ pub struct ProxyEngine;
 
 /// A flow as a record: fields have the names that filters of the pane use.
 pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
-    let text = |b: &[u8]| escape(&String::from_utf8_lossy(b));
+    let text = |b: &[u8]| escape_line(&String::from_utf8_lossy(b));
     let (end, request) = (flow.end()?, flow.request());
     let grpc_error = flow
         .grpc_status()

@@ -121,10 +121,7 @@ impl Source {
 
     /// Reloads the plan and applies it. Returns the changes, and the rendered warnings of the new configuration.
     /// Fails if the plan is rejected. The current one stays active.
-    pub async fn reload(
-        &self,
-        handle: &EngineHandle<ProxyEngine>,
-    ) -> Result<(Changes, Vec<String>), String> {
+    pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<(Changes, Vec<String>), String> {
         let source = self.clone();
         let read = tokio::task::spawn_blocking(move || source.read()).await;
         let read = read.map_err(|error| error.to_string())??;

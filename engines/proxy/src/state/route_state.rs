@@ -177,7 +177,10 @@ impl RouteState {
                     clock.now().mono,
                 )),
             },
-            cache: route.cache.as_ref().map(|config| RouteCache::new(config, old_cache, is_same_origin)),
+            cache: route
+                .cache
+                .as_ref()
+                .map(|config| RouteCache::new(config, old_cache, is_same_origin)),
             compression: route.compression.clone().map(Compression::new),
             route: route.clone(),
         })

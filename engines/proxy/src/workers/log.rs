@@ -4,7 +4,8 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 
 use parking_lot::Mutex;
 use qd_core::{Severity, Timestamp};
-use qd_proxy_content::{Rules, escape};
+use qd_os::text::escape_line;
+use qd_proxy_content::Rules;
 use qd_worker_model::{LogEntry, LogKind, LogLevel};
 use tokio::sync::watch;
 
@@ -34,7 +35,7 @@ impl WorkerEvent {
         let text = &entry.message;
         let redacted = rules.redact(&text[..text.floor_char_boundary(2 * MAX_MESSAGE_BYTES)]);
         let kept = &redacted[..redacted.floor_char_boundary(MAX_MESSAGE_BYTES)];
-        let mut message = Vec::from_iter(kept.lines().map(escape)).join("\n");
+        let mut message = Vec::from_iter(kept.lines().map(escape_line)).join("\n");
         if kept.len() < redacted.len() || text.len() > 2 * MAX_MESSAGE_BYTES {
             message += &format!("\u{2026} (truncated from {} bytes)", text.len());
         }

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
+use qd_os::text::escape_line;
 use qd_proxy_config as config;
-use qd_proxy_content::escape;
 use qd_proxy_policy::BreakerConfig;
 
 use super::{WorkerEvent, script::Script, services::check_bindings};
@@ -136,7 +136,7 @@ pub fn check(plan: &Plan) -> Result<Vec<String>, WorkerError> {
     let mut warnings = Vec::new();
     let mut workers = Vec::new();
     for spec in specs(plan) {
-        let named = |warning: String| format!("Worker `{}`: {}", spec.name(), escape(&warning));
+        let named = |warning: String| format!("Worker `{}`: {}", spec.name(), escape_line(&warning));
         let (own_warnings, names) = Script::check(spec)?;
         warnings.extend(own_warnings.into_iter().map(named));
         workers.push((&**spec, names));
@@ -168,7 +168,7 @@ impl WorkerError {
     pub(super) fn new(spec: &WorkerSpec, cause: &str) -> WorkerError {
         WorkerError {
             worker: spec.name().to_owned(),
-            cause: Vec::from_iter(qd_redact::Redactor::configured().text(cause).lines().map(escape)).join("\n"),
+            cause: Vec::from_iter(qd_redact::Redactor::configured().text(cause).lines().map(escape_line)).join("\n"),
             line: None,
         }
     }

@@ -3,7 +3,7 @@
 use std::{net::TcpStream, sync::Arc, time::Duration};
 
 use qd_core::{Timestamp, VirtualClock};
-use qd_proxy::{CacheError, Options, Plan, Proxy, Purge, TapRequest, config, build_plan};
+use qd_proxy::{CacheError, Options, Plan, Proxy, Purge, TapRequest, build_plan, config};
 
 use crate::harness::*;
 
@@ -331,7 +331,9 @@ fn truncated_and_oversized_bodies_are_not_stored() {
         assert_eq!(body.ends_with("0\r\n\r\n") || body == "abcdefghi", is_whole, "{body}");
         site.assert_absent("/");
     }
-    eventually("the memory is released", || site.front.proxy.snapshot().caches[0].bytes == 0);
+    eventually("the memory is released", || {
+        site.front.proxy.snapshot().caches[0].bytes == 0
+    });
 }
 
 #[test]

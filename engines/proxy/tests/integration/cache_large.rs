@@ -30,7 +30,9 @@ fn store(site: &Site, headers: &str, body: &str) {
 
 fn purge_and_wait_until_freed(site: &Site) {
     assert_eq!(site.front.proxy.purge(&Purge::default()), Ok(1));
-    eventually("the memory is freed", || site.front.proxy.snapshot().caches[0].bytes == 0);
+    eventually("the memory is freed", || {
+        site.front.proxy.snapshot().caches[0].bytes == 0
+    });
 }
 
 #[test]

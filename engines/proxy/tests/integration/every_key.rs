@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use qd_proxy::{Plan, config, build_plan};
+use qd_proxy::{Plan, build_plan, config};
 use serde_json::Value;
 
 /// Everything with a value that is not the default one.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_core::VirtualClock;
-use qd_proxy::{Options, Proxy, config, plan::UpstreamProtocol, build_plan};
+use qd_proxy::{Options, Proxy, build_plan, config, plan::UpstreamProtocol};
 
 use crate::harness::*;
 

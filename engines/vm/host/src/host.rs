@@ -156,9 +156,7 @@ impl MachineHost {
                 Ok(Machine::from_image(&vm.image, vm.config, options)?.into())
             }),
             None if matches!(self.engine.emulator(), Ok(Some(_))) => Err(qd_vm::unsupported(SNAPSHOTS)),
-            None => self.enter(Duration::ZERO, |options| {
-                Ok(Machine::restore(load, options)?.into())
-            }),
+            None => self.enter(Duration::ZERO, |options| Ok(Machine::restore(load, options)?.into())),
         };
         let live = made.map_err(|e| Fault::SnapshotLoad(e.to_string()))?;
         self.log(Level::Info, "vmm", "The microVM is restored.");

@@ -146,7 +146,10 @@ mod tests {
         let load = parse(r#""clock_realtime": true, "huge_pages": "Snapshot""#).unwrap();
         assert!(load.clock_realtime);
         assert_eq!(load.huge_pages, None);
-        assert_eq!(parse(r#""huge_pages": "2M""#).unwrap().huge_pages, Some(HugePages::TwoMiB));
+        assert_eq!(
+            parse(r#""huge_pages": "2M""#).unwrap().huge_pages,
+            Some(HugePages::TwoMiB)
+        );
         assert!(parse(r#""huge_pages": "1G""#).is_err());
     }
 }

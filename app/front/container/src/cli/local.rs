@@ -177,7 +177,7 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
     };
     let image = super::image::get(&config.image, options, &args.mirrors).map_err(failure)?;
     let container = store
-        .create_with_notices(args.name.as_deref(), config, &image, &|notice| {
+        .create(args.name.as_deref(), config, &image, &|notice| {
             output::print_stderr(notice)
         })
         .map_err(local_failure)?;

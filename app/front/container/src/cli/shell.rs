@@ -96,7 +96,6 @@ fn terminal_size() -> (u16, u16) {
 async fn attach(
     client: &Client,
     id: &str,
-    workdir: Option<&str>,
     mut options: ExecOptions,
     has_input: bool,
     has_tty: bool,
@@ -124,7 +123,7 @@ async fn attach(
     tokio::select! {
         biased;
         Ok(signal) = signalled => Ok(Outcome::Signalled(signal as u8)),
-        code = client.exec_in(id, workdir, options, streams) => code.map(Outcome::Exited),
+        code = client.exec(id, options, streams) => code.map(Outcome::Exited),
     }
 }
 
@@ -134,6 +133,7 @@ async fn run_script(client: &Client, id: &str, user: Option<String>, arguments: 
         command: Vec::from_iter(["sh", "-c"].iter().chain(arguments).map(|word| (*word).to_owned())),
         env: Vec::new(),
         user,
+        workdir: None,
     };
     let streams = ExecIo {
         stdin: None,
@@ -225,8 +225,9 @@ pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
         command: command.to_vec(),
         env,
         user: args.user.clone(),
+        workdir: args.workdir.clone(),
     };
-    let outcome = attach(&client, &container.id, workdir, options, args.interactive, args.tty).await;
+    let outcome = attach(&client, &container.id, options, args.interactive, args.tty).await;
     outcome
         .context(format_args!("cannot run the command in {key}"))?
         .into_result()
@@ -306,9 +307,10 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
         command,
         env: vec![marker.clone()],
         user: args.user.clone(),
+        workdir: None,
     };
     if !needs_toolbox {
-        let outcome = attach(&client, id, None, options, true, has_tty).await;
+        let outcome = attach(&client, id, options, true, has_tty).await;
         if !matches!(outcome, Ok(Outcome::Exited(_))) {
             // A daemon keeps the shell running after its client has gone.
             let _container_may_be_gone = run_script(&client, id, args.user.clone(), &[HANG_UP, &marker]).await;
@@ -329,7 +331,7 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
     })?;
     let watchdog = spawn_watchdog(&container.endpoint, toolbox.id());
     announce_toolbox();
-    let outcome = attach(&client, toolbox.id(), None, options, true, has_tty).await;
+    let outcome = attach(&client, toolbox.id(), options, true, has_tty).await;
     toolbox.remove().await;
     if let Ok(mut watchdog) = watchdog {
         let _already_exited = watchdog.kill().and_then(|()| watchdog.wait());

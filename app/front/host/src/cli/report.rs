@@ -82,7 +82,7 @@ fn write_up_in_command(args: &ReportArgs, outer: &HostArgs, rules: &Redaction) -
 }
 
 fn render(host: &Examination, rules: &Redaction) -> String {
-    qd_watch::report_with_facts(&host.state, &host.facts, &host.changes, rules.redactor())
+    qd_watch::report(&host.state, Some(&host.facts), &host.changes, rules.redactor())
 }
 
 /// Rejects the flags of tables, and installs the configured rules of redaction.

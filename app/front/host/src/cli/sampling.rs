@@ -189,9 +189,7 @@ impl Iterator for LocalSampling {
         let sample = Arc::new(sample);
         self.start.get_or_insert(sample.uptime);
         self.containers.update(&sample);
-        let events = self
-            .detector
-            .update_with_evidence(&sample, &evidence, &|id| self.containers.get(id));
+        let events = self.detector.update(&sample, &evidence, &|id| self.containers.get(id));
         let previous = self.last.replace((Arc::clone(&sample), started));
         let state = HostState {
             sample,

@@ -34,7 +34,7 @@ pub(super) async fn try_endpoints<T>(
     };
     for endpoint in &at.pd {
         if let Some(cluster) = cluster {
-            match Client::connect(std::slice::from_ref(endpoint), dialer.clone()).await {
+            match Client::connect(std::slice::from_ref(endpoint), dialer.clone(), None).await {
                 Ok(client) if client.cluster() == cluster => {}
                 other => {
                     last = other.map_or_else(|e| e.to_string(), |_| format!("{endpoint} is not in cluster {cluster}"));

@@ -37,7 +37,7 @@ impl TlsArgs {
 
 impl ClusterArgs {
     pub(super) async fn connect(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(&self.pd, self.tls.dialer().map_err(Failure::usage)?).await?)
+        Ok(Client::connect(&self.pd, self.tls.dialer().map_err(Failure::usage)?, None).await?)
     }
 }
 

@@ -83,7 +83,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             return tokio::select! {
                 biased;
                 () = done.notified() => Ok(()),
-                error = etcd.watch_with_notices(&prefix, since, changed, qd_command::output::print_stderr) => Err(super::store::etcd_failure(error)),
+                error = etcd.watch(&prefix, since, changed, qd_command::output::print_stderr) => Err(super::store::etcd_failure(error)),
             };
         }
         // To the server, zero means from now on.

@@ -26,7 +26,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let is_wanted = |id: &str| args.sink.is_empty() || args.sink.iter().any(|wanted| wanted == id);
     for (id, sink) in plan.sinks.iter().filter(|(id, _)| is_wanted(id)) {
         let result = runtime.block_on(async {
-            let mut replay = qd_pipeline::replay_with_report(&plan, sink, &log);
+            let mut replay = qd_pipeline::replay(&plan, sink, &log);
             loop {
                 tokio::select! {
                     biased;
@@ -38,9 +38,13 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
         while let Ok(event) = messages.try_recv() {
             print_warning(event);
         }
-        let report = result.map_err(|error| Failure::failed(files.redact(&error.to_string())))?;
-        let ReplayStats { delivered, rejected } = report.stats;
-        let duplicates = match report.duplicates {
+        let stats = result.map_err(|error| Failure::failed(files.redact(&error.to_string())))?;
+        let ReplayStats {
+            delivered,
+            rejected,
+            duplicates,
+        } = stats;
+        let duplicates = match duplicates {
             0 => String::new(),
             count => format!(", {}", qd_kit::format::plural(count, "duplicate")),
         };

@@ -109,7 +109,7 @@ pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
     options.interface.clone_from(&args.interface);
     options.hooks.clone_from(&args.hooks);
     options.types.clone_from(&args.types);
-    let source = object::start_with_options(&file, &options).map_err(load_failure)?;
+    let source = object::start(&file, &options).map_err(load_failure)?;
     run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
     run.notice("the cost of your own object is neither measured nor limited");
     print_events(run, object::KIND, source)

@@ -61,7 +61,7 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
     }
     let mut config = TrafficConfig::default();
     config.has_tls = args.tls;
-    let mut probe = TrafficProbe::start(&target, config).map_err(load_failure)?;
+    let mut probe = TrafficProbe::start(&target, config, &[]).map_err(load_failure)?;
     let output = &common.output;
     let is_script =
         output.supervised.is_none() && (output.json || output.count.is_some() || !io::stdout().is_terminal());

@@ -19,6 +19,7 @@ use qd_core::{
     EngineHandle, Handle, RealClock, SourceId, Supervisor, Timestamp,
     supervise::{EngineState, Policy, Restart},
 };
+use qd_os::text::escape_line;
 use qd_proxy::{
     Options, Proxy, ProxyEngine, SessionOptions, Tap, TapRequest,
     config::{Mode, ShortConfig},
@@ -27,7 +28,6 @@ use qd_proxy::{
     source::{self, Source},
     workers::{self, LogReader},
 };
-use qd_proxy_content::escape;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{CheckArgs, ModeArg, ProxyArgs};
@@ -332,7 +332,7 @@ pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
         qd_core::Bytes(flow.response.size),
         flow.cache().map_or_else(String::new, |result| format!("{result}  ")) + &flow.endpoint,
     );
-    format!("{}\n", escape(&text))
+    format!("{}\n", escape_line(&text))
 }
 
 #[cfg(test)]

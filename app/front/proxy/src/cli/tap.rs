@@ -6,8 +6,8 @@ use qd_command::{
     Failure,
     output::{cell, print, print_json, print_stderr},
 };
+use qd_os::text::escape_line;
 use qd_proxy::{control::ControlRequest, policy::GrpcCode};
-use qd_proxy_content::escape;
 use serde_json::{Value, json};
 
 use super::{
@@ -52,7 +52,9 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
         if a.which.json {
             print_json(&v);
         } else {
-            print(&String::from_iter(lines(&v).iter().map(|line| escape(line) + "\n")));
+            print(&String::from_iter(
+                lines(&v).iter().map(|line| escape_line(line) + "\n"),
+            ));
         }
     }
     Ok(())

@@ -183,14 +183,15 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
             act(Action::Logger(logger))?;
         }
         if let Some(metrics_path) = flags.metrics_path.clone() {
-            act(Action::Metrics(Metrics { metrics_path, ..Metrics::default() }))?;
+            act(Action::Metrics(Metrics {
+                metrics_path,
+                ..Metrics::default()
+            }))?;
         }
         let listen = || run::listen_api(&flags.api_sock, &instance, flags.http_api_max_payload_size);
         let _api = (!flags.no_api).then(listen).transpose()?;
         if let Some(file) = &flags.config_file {
-            instance
-                .configure(run::read_config(file)?)
-                .map_err(Failure::failed)?;
+            instance.configure(run::read_config(file)?).map_err(Failure::failed)?;
         }
         instance.set_mmds_limit(flags.mmds_size_limit.unwrap_or(flags.http_api_max_payload_size));
         if let Some(file) = &flags.metadata {

@@ -96,7 +96,8 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
-    let mut file = Instance::read_config(Path::new(""), &a.config_file.display().to_string()).map_err(Failure::failed)?;
+    let mut file =
+        Instance::read_config(Path::new(""), &a.config_file.display().to_string()).map_err(Failure::failed)?;
     let config = &mut file.config;
     // The jail has the files at their own paths and another working directory.
     let boot = config.boot_source.iter_mut();

@@ -160,7 +160,7 @@ fn print_event(event: &WorkerEvent, time: &TimeContext, as_json: bool) {
     let level = event.severity.name();
     let message = match &*event.worker {
         workers::DEV_WORKER | "-" => event.message.clone(),
-        service => format!("[{}] {}", qd_proxy_content::escape(service), event.message),
+        service => format!("[{}] {}", qd_os::text::escape_line(service), event.message),
     };
     if as_json {
         let time = event.time.to_string();
@@ -196,5 +196,5 @@ fn print_flow(flow: &Flow, time: &TimeContext, as_json: bool) {
         qd_core::Bytes(flow.response.size),
         flow.error,
     );
-    output::print(&format!("{}\n", qd_proxy_content::escape(line.trim_end())));
+    output::print(&format!("{}\n", qd_os::text::escape_line(line.trim_end())));
 }

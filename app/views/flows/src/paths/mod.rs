@@ -63,7 +63,7 @@ impl std::fmt::Display for PathKey {
         } else {
             format!("{} {}{}", self.method, self.pattern, self.direction)
         };
-        f.write_str(&qd_proxy_content::escape(&text))
+        f.write_str(&qd_os::text::escape_line(&text))
     }
 }
 

@@ -29,6 +29,8 @@ fn sample_bundle(dir: &Path) -> PathBuf {
         Timestamp(0),
         Timestamp(i64::MAX),
         &extra,
+        &[],
+        &qd_recorder::Redaction::default(),
         &out,
     )
     .unwrap();
@@ -75,9 +77,11 @@ fn each_damaged_part_is_named_and_the_rest_is_read() {
             Timestamp(0),
             Timestamp(i64::MAX),
             &bundle::Attachments::default(),
+            &[],
+            &qd_recorder::Redaction::default(),
             &again,
         );
-        assert_eq!(written.is_ok(), named.is_empty());
+        assert_eq!(written.is_ok() && reader.damage().is_none(), named.is_empty());
         let (exported, report) = inspect(&again);
         assert!(exported == count && report.contains(named), "{change}: {written:?}");
     }

@@ -58,17 +58,17 @@ fn exports_apply_newer_rules_and_count_all_secrets() {
     let (reader, rules) = (Reader::open(&path).unwrap(), Redaction::with([r"card (\d+)"]).unwrap());
     let (from, to) = (Timestamp(0), Timestamp(i64::MAX));
     assert_eq!(
-        bundle::write_redacted(&reader, from, to, &bundle::Attachments::default(), &rules, &out).unwrap(),
+        bundle::write(&reader, from, to, &bundle::Attachments::default(), &[], &rules, &out).unwrap(),
         4
     );
     for (reader, rules) in [(reader, rules), (Reader::open(&out).unwrap(), Redaction::default())] {
         let mut exported = Vec::new();
         assert_eq!(
-            export::redacted_asciicast(&reader, Track(1), from, to, &rules, &mut exported).unwrap(),
+            export::asciicast(&reader, Track(1), from, to, &rules, &mut exported).unwrap(),
             2
         );
         assert_eq!(
-            export::redacted_json_lines(&reader, &Query::default(), &rules, &mut exported).unwrap(),
+            export::json_lines(&reader, &Query::default(), &rules, &mut exported).unwrap(),
             2
         );
         assert!(!String::from_utf8_lossy(&exported).contains("4711"));

@@ -128,7 +128,7 @@ fn a_bundle_has_only_the_streams_and_entries_that_it_can_redact() {
     };
     let (reader, rules) = (Reader::open(&path).unwrap(), Redaction::with(["^d$"]).unwrap());
     let extra = bundle::Attachments::default();
-    let count = bundle::write_with_streams(&reader, at(30), at(70), &extra, &[format], &rules, &out).unwrap();
+    let count = bundle::write(&reader, at(30), at(70), &extra, &[format], &rules, &out).unwrap();
     assert_eq!(
         (segments(&out, "one"), count),
         (vec!["C[redacted]".to_owned(), "Fg".to_owned()], 1)

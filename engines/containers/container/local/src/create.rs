@@ -87,19 +87,11 @@ impl Store {
     }
 
     /// Unpacks the image if necessary and records a container, without starting it. The default name is the image's
-    /// with a random suffix.
+    /// with a random suffix. `notify` receives what unpacking without root loses.
     ///
     /// # Errors
     /// As [`Self::validate`], and when the name is in use or the image has no such user or no command.
-    pub fn create(&self, name: Option<&str>, config: Config, image: &Image) -> Result<Container, Error> {
-        self.create_with_notices(name, config, image, &|_| ())
-    }
-
-    /// Acts as [`Self::create`], and passes what unpacking without root loses to `notify`.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
-    pub fn create_with_notices(
+    pub fn create(
         &self,
         name: Option<&str>,
         mut config: Config,

@@ -201,15 +201,9 @@ async fn receive_output(from: impl AsyncRead + Unpin, io: &mut ExecIo) -> Result
 
 impl Runtime {
     /// Runs a program, and returns its exit code.
-    pub(crate) async fn exec(
-        &self,
-        id: &str,
-        workdir: Option<&str>,
-        options: ExecOptions,
-        mut io: ExecIo,
-    ) -> Result<u8, Error> {
+    pub(crate) async fn exec(&self, id: &str, options: ExecOptions, mut io: ExecIo) -> Result<u8, Error> {
         let has_terminal = io.terminal.is_some();
-        let refusal = if options.user.is_some() || workdir.is_some() {
+        let refusal = if options.user.is_some() || options.workdir.is_some() {
             Some("the CRI cannot choose the user or the directory")
         } else {
             (io.stdin.is_some() && !has_terminal)

@@ -138,13 +138,8 @@ impl LogLocation {
     }
 
     /// Like [`LogLocation::copy_to`], but publishes its state, waits for an unreachable server, and continues with each
-    /// later pod of the same name.
-    pub async fn follow(self, out: impl AsyncWrite + Unpin + Send, status: FollowStatus) -> Result<(), Error> {
-        self.follow_in(None, out, status).await
-    }
-
-    /// Like [`LogLocation::follow`], but fails if the context names another cluster than `cluster` at the start.
-    pub async fn follow_in(
+    /// later pod of the same name. Fails if the context names another cluster than `cluster` at the start.
+    pub async fn follow(
         self,
         cluster: Option<ClusterId>,
         out: impl AsyncWrite + Unpin + Send,

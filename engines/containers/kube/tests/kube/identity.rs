@@ -99,13 +99,13 @@ async fn a_bound_log_location_does_not_open_in_another_cluster() {
     let log = text
         .parse::<LogLocation>()
         .unwrap()
-        .follow_in(cluster, tokio::io::sink(), FollowStatus::default());
+        .follow(cluster, tokio::io::sink(), FollowStatus::default());
     assert!(matches!(log.await, Err(ClientError::ClusterChanged { .. })));
     let (text, cluster) = split("*");
     let logs = text
         .parse::<LogSelector>()
         .unwrap()
-        .watch_in(cluster, FollowStatus::default());
+        .watch(cluster, FollowStatus::default());
     assert!(matches!(logs.await, Err(ClientError::ClusterChanged { .. })));
 }
 
@@ -127,7 +127,7 @@ async fn an_open_log_moves_to_another_server_only_with_its_pod() {
         location.kubeconfig = old.config().kubeconfig;
         // The small buffer holds the first stream until the file has been replaced.
         let (writer, mut reader) = tokio::io::duplex(1);
-        let _task = tokio::spawn(location.follow(writer, FollowStatus::default()));
+        let _task = tokio::spawn(location.follow(None, writer, FollowStatus::default()));
         reader.read_u8().await.unwrap();
         replace_kubeconfig(&old, &new);
         let mut reader = BufReader::new(reader).lines();

@@ -151,7 +151,7 @@ async fn a_log_continues_with_a_new_pod_of_the_same_name() {
         ..LogLocation::from_str("kube://shop/db-0").unwrap()
     };
     let (writer, reader) = tokio::io::duplex(4096);
-    let _task = tokio::spawn(location.follow(writer, FollowStatus::default()));
+    let _task = tokio::spawn(location.follow(None, writer, FollowStatus::default()));
     let mut reader = BufReader::new(reader).lines();
     for expected in ["a", "half", "new"] {
         let line = tokio::time::timeout(DEADLINE, reader.next_line()).await.unwrap();
@@ -173,7 +173,7 @@ async fn a_selector_finds_each_pod_once_from_zero_and_through_a_rollout() {
     assert_eq!(selector.to_string(), text);
     selector.kubeconfig = server.config().kubeconfig;
     let status = FollowStatus::default();
-    let mut logs = selector.watch(status.clone()).await.unwrap();
+    let mut logs = selector.watch(None, status.clone()).await.unwrap();
     logs.changed().await;
     assert_eq!(status.get().to_string(), "waiting: no pods match");
     let mut found = Vec::new();

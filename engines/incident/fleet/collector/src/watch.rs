@@ -60,7 +60,7 @@ impl Watcher {
                 }
                 let is_loading = inspector.is_loading_evidence() && observed < EXTENDED_TIME;
                 is_settled |= observed >= needed && !is_loading && !inspector.is_loading_changes();
-                let state = monitor.update_with_evidence(sample, &evidence, mono).state;
+                let state = monitor.update(sample, &evidence, mono).state;
                 let first_time = *first_time.get_or_insert(state.sample.time);
                 let mut window = Window::clone(monitor.window());
                 peers.update(&state.sample.sockets, state.sample.time);
@@ -124,7 +124,7 @@ impl Watcher {
 
     pub(crate) fn report(&self) -> Option<String> {
         let latest = self.latest.lock().clone()?;
-        let mut text = qd_watch::report(&latest.state, &latest.changes, &qd_redact::Redactor::configured());
+        let mut text = qd_watch::report(&latest.state, None, &latest.changes, &qd_redact::Redactor::configured());
         clip(&mut text, MAX_MESSAGE_BYTES / 4);
         Some(text)
     }

@@ -6,7 +6,7 @@
 mod calls;
 mod classify;
 mod containers;
-pub mod files;
+mod files;
 mod guests;
 mod inventory;
 mod logs;
@@ -21,14 +21,12 @@ use std::{fmt, sync::Arc};
 
 use qd_diagnosis::{Coverage, Visibility};
 use qd_host_model::{Sample, details::SampleDetails, evidence::Evidence};
-pub use qd_services::settings::{configured_server, declared_services};
 
 use crate::worker::{Input, Placement, Worker};
 pub use crate::{
     classify::classify,
     containers::{ContainerList, parse_container, read_containers},
     inventory::postmortem::{ServerClue, cron_jobs, logged_program, logged_server, postmortem, presumed_server},
-    inventory::services::{ServiceSettings, service_settings},
     logs::lookup::{FoundLog, LogEntry, LoggedRequest, find_logs, journal_tail},
 };
 
@@ -123,14 +121,9 @@ impl Collectors {
             && self.inventory.has_result())
     }
 
-    /// Passes a sample to the collectors and returns their latest evidence, without waiting. Adds what they could not
-    /// see to the sample's notices.
-    pub fn collect(&mut self, sample: &mut Sample) -> Evidence {
-        self.collect_with_details(sample, Arc::default())
-    }
-
-    /// Does the same as [`Collectors::collect`], with the sampler's further readings.
-    pub fn collect_with_details(&mut self, sample: &mut Sample, details: Arc<SampleDetails>) -> Evidence {
+    /// Passes a sample and the sampler's further readings to the collectors, and returns their latest evidence without
+    /// waiting. Adds what they could not see to the sample's notices.
+    pub fn collect(&mut self, sample: &mut Sample, details: Arc<SampleDetails>) -> Evidence {
         let shared = Arc::new(sample.clone());
         let notices = &mut sample.notices;
         let mut evidence = Evidence::default();

@@ -84,22 +84,9 @@ struct RecentState {
 }
 
 impl Detector {
-    /// Adds the next sample, and returns the findings that began or ended.
-    pub fn update(&mut self, sample: &Arc<Sample>) -> Vec<FindingEvent> {
-        self.update_with_containers(sample, &|_| None)
-    }
-
-    /// Adds the next sample as [`Detector::update`] does. `name_of` returns the name of the container with a full ID.
-    pub fn update_with_containers(
-        &mut self,
-        sample: &Arc<Sample>,
-        name_of: &dyn Fn(&str) -> Option<String>,
-    ) -> Vec<FindingEvent> {
-        self.update_with_evidence(sample, &Evidence::default(), name_of)
-    }
-
-    /// Adds the next sample as [`Detector::update_with_containers`] does, with the evidence that was collected beside it.
-    pub fn update_with_evidence(
+    /// Adds the next sample with the evidence that was collected beside it, and returns the findings that began or ended.
+    /// `name_of` returns the name of the container with a full ID.
+    pub fn update(
         &mut self,
         sample: &Arc<Sample>,
         evidence: &Evidence,

@@ -147,7 +147,7 @@ fn a_report_is_redacted_and_keeps_log_text_inside_code() {
         &["```", "[a](b) \x1b[2J", "postgres://app:plum4711@db/x"],
     );
     let changes = [Change::new(time(0.0), File, "/etc/acme.conf", "modified")];
-    let page = report(&state, &changes, Redaction::with(["acme"]).unwrap().redactor());
+    let page = report(&state, None, &changes, Redaction::with(["acme"]).unwrap().redactor());
     for part in [
         "1 problem.",
         "### Error: `` `<img src=x>\\n# title ``\n",
@@ -164,7 +164,7 @@ fn a_report_is_redacted_and_keeps_log_text_inside_code() {
 fn a_report_counts_no_information_as_a_problem_and_stays_short() {
     let mut changes = vec![Change::new(time(0.0), Package, "lib", "removed"); 100];
     changes.push(Change::new(time(-1.0), Login, "ann", "logged in"));
-    let page = report(&state(Severity::Info, &[]), &changes, &Redactor::default());
+    let page = report(&state(Severity::Info, &[]), None, &changes, &Redactor::default());
     for part in [
         "No problems found. Checked: resources",
         "### Information",

@@ -6,7 +6,8 @@ use std::{
 };
 
 use qd_core::{Filter, Instant, Mono, Policy, RealClock, Severity, SourceId, Supervisor, TimeContext, Value};
-use qd_host_model::{Culprit, Finding, FindingEvent, Sample};
+use qd_diagnosis::Window;
+use qd_host_model::{Culprit, Finding, FindingEvent, Sample, evidence::Evidence};
 use qd_watch::{HostConfig, HostEngine, Monitor, Update, finding_record, finding_schema};
 
 use crate::fixture::{sample, time};
@@ -53,7 +54,7 @@ fn the_engine_samples_this_machine_until_it_is_stopped() {
 #[test]
 fn the_trend_covers_five_minutes_and_follows_the_clock() {
     let mut monitor = Monitor::default();
-    (0..400).for_each(|second| drop(monitor.update(sample(second), mono(second))));
+    (0..400).for_each(|second| drop(monitor.update(sample(second), &Evidence::default(), mono(second))));
     let ends = |monitor: &Monitor| {
         let trend = monitor.snapshot().trend;
         (trend[0].time, trend[trend.len() - 1].time, trend.len())
@@ -64,7 +65,11 @@ fn the_trend_covers_five_minutes_and_follows_the_clock() {
         ..sample(400)
     };
     assert_eq!(
-        monitor.update(set_back, mono(400)).state.interval().seconds(),
+        monitor
+            .update(set_back, &Evidence::default(), mono(400))
+            .state
+            .interval()
+            .seconds(),
         Some(1.0)
     );
     assert_eq!(ends(&monitor), (time(99.0), time(200.0), 102));
@@ -73,7 +78,13 @@ fn the_trend_covers_five_minutes_and_follows_the_clock() {
 #[test]
 fn there_are_no_rates_across_a_suspend_or_a_long_stop() {
     let mut monitor = Monitor::default();
-    let mut seconds = |second, at| monitor.update(sample(second), mono(at)).state.interval().seconds();
+    let mut seconds = |second, at| {
+        monitor
+            .update(sample(second), &Evidence::default(), mono(at))
+            .state
+            .interval()
+            .seconds()
+    };
     assert_eq!(seconds(0, 0), None);
     assert_eq!(seconds(8, 8), Some(8.0));
     assert_eq!(seconds(20, 9), None);
@@ -104,7 +115,7 @@ fn a_finding_s_records_match_typed_filters() {
         FindingEvent::Began(Arc::new(finding)),
         FindingEvent::Ended(Arc::new(ended)),
     ]
-    .map(|event| finding_record(&SourceId::new("host"), Instant::default(), &event));
+    .map(|event| finding_record(&SourceId::new("host"), Instant::default(), &event, &Window::default()));
     let filter = |text| Filter::new(text, &finding_schema(), &TimeContext::utc(time(0.0))).unwrap();
     assert!(
         filter("event:finding-began rule:disk-full subject:\"/var\" pid:42 process:dd level:error").matches(&began)

@@ -13,7 +13,7 @@ use qd_redact::Redactor;
 use qd_watch::{
     HostFacts, Monitor,
     history::{History, Storage, load_with_facts},
-    report_with_facts,
+    report,
 };
 use qd_watch_rules::findings_from;
 
@@ -105,7 +105,7 @@ fn diagnosing_stored_facts_gives_the_live_findings() {
     let (recorder, history, mut monitor) = (recorder(dir.path()), History::default(), Monitor::default());
     let live = Vec::from_iter((0..150).map(|second| {
         let (sample, evidence) = outage(second);
-        let state = monitor.update_with_evidence(sample, &evidence, Mono::default()).state;
+        let state = monitor.update(sample, &evidence, Mono::default()).state;
         history.set_window(monitor.window());
         history.add(&state, &Redactor::default(), Some(&recorder)).unwrap();
         state
@@ -163,7 +163,7 @@ fn edges_keep_names_that_a_sentence_would_change() {
 #[test]
 fn report_is_green_only_with_coverage() {
     let state = &series([sample(0)])[0];
-    let page = |facts: &HostFacts| report_with_facts(state, facts, &[], &Redactor::default());
+    let page = |facts: &HostFacts| report(state, Some(facts), &[], &Redactor::default());
     assert!(page(&HostFacts::default()).contains("Cannot tell."));
     let window = Window {
         start: time(0.0),

@@ -49,7 +49,7 @@ pub(crate) fn export(recorder: &Recorder, from: f64, to: f64, rules: &Redaction)
         recorder.path().with_extension("qdb"),
     );
     let extra = bundle::Attachments::default();
-    bundle::write_with_streams(
+    bundle::write(
         &reader,
         time(from),
         time(to),

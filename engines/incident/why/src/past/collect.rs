@@ -78,7 +78,7 @@ fn add_parties(history: &mut History, scene: &Scene, path: &Path) {
     ) {
         add_service(history, scene, &scene.service(&entity));
     }
-    for (declared, processes) in qd_watch_evidence::declared_services(&scene.sample) {
+    for (declared, processes) in qd_services::settings::declared_services(&scene.sample) {
         if let Some(main) = processes
             .first()
             .filter(|_| declared.kind == qd_diagnosis::EntityKind::Program)

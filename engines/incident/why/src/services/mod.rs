@@ -11,7 +11,8 @@ use qd_host_model::Socket;
 use qd_service_logs::{LogFile, configured_logs};
 pub(crate) use qd_services::settings::ConfigFile;
 use qd_services::settings::Launch;
-use qd_watch_evidence::{ServerClue, configured_server, logged_server, presumed_server};
+use qd_services::settings::configured_server;
+use qd_watch_evidence::{ServerClue, logged_server, presumed_server};
 
 pub(crate) use self::{
     containers::ContainerPeers, names::find, state::examine, supervised::supervised_by, upstreams::examine_upstreams,

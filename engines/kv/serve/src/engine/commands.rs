@@ -268,7 +268,7 @@ impl CommandHandler {
                     return Err(CommandError::Refused(format!("{} already exists", to.display())));
                 }
                 let own = [self.server.address().to_string()];
-                let saved = async { backup::save(&Client::connect(&own, Default::default()).await?, &to).await };
+                let saved = async { backup::save(&Client::connect(&own, Default::default(), None).await?, &to).await };
                 let (keys, _) = saved.await.map_err(|e| CommandError::Refused(e.to_string()))?;
                 return Ok(Answer::Done(format!("saved {keys} keys to {}", to.display())));
             }

@@ -159,7 +159,7 @@ impl RemoteNodes {
 
     pub(crate) fn routes(&self, routes: Routes) -> Routes {
         let this = self.clone();
-        routes.on_stream(move |inbound: Streaming<Frame>| -> Messages<Frame> {
+        routes.on_stream(move |_, inbound: Streaming<Frame>| -> Messages<Frame> {
             let (mut tx, rx) = mpsc::channel(4);
             let this = this.clone();
             tokio::spawn(async move {

@@ -431,7 +431,7 @@ impl RemoteTransport for RemoteNodes {
             [self.0.address.get().cloned().unwrap_or_default()],
             self.0.dialer.clone(),
         );
-        let work = async move { Client::connect(&own, dialer).await?.resolve_locks(limit).await };
+        let work = async move { Client::connect(&own, dialer, None).await?.resolve_locks(limit).await };
         Box::pin(async move { work.await.map_err(|e| Refusal::Bad(e.to_string())) })
     }
 

@@ -27,16 +27,11 @@ pub struct TrafficProbe {
 }
 
 impl TrafficProbe {
-    /// Starts tracing.
-    pub fn start(target: &Target, config: TrafficConfig) -> Result<Self, LoadError> {
-        Self::start_with_tls_of(target, config, &[])
-    }
-
-    /// Starts tracing once [`TrafficProbe::trace_tls`] has been applied to these processes, so that their TLS is decoded
-    /// from the first request. Its errors are ignored: call it again to get them.
-    pub fn start_with_tls_of(target: &Target, config: TrafficConfig, pids: &[u32]) -> Result<Self, LoadError> {
+    /// Starts tracing. [`TrafficProbe::trace_tls`] is first applied to `tls_pids`, so that their TLS is decoded from the
+    /// first request. Its errors are ignored: call it again to get them.
+    pub fn start(target: &Target, config: TrafficConfig, tls_pids: &[u32]) -> Result<Self, LoadError> {
         Ok(Self {
-            probe: HttpProbe::start_with_scope(target, config, Scope::AllProtocols, pids)?,
+            probe: HttpProbe::start_with_scope(target, config, Scope::AllProtocols, tls_pids)?,
             is_server_only: config.is_server_only,
         })
     }

@@ -89,19 +89,10 @@ struct ObjectSource {
     notices: Vec<String>,
 }
 
-/// Loads every program whose section names a hook, and then attaches them. A network program needs `interface`.
-pub fn start(file: &ObjectFile, interface: Option<&str>) -> Result<Box<dyn EventSource>, LoadError> {
-    let options = ObjectOptions {
-        interface: interface.map(str::to_owned),
-        ..ObjectOptions::default()
-    };
-    start_with_options(file, &options)
-}
-
 /// Loads every program that has a hook in `options` or in its section, and then attaches them.
 ///
 /// After an error nothing stays attached.
-pub fn start_with_options(file: &ObjectFile, options: &ObjectOptions) -> Result<Box<dyn EventSource>, LoadError> {
+pub fn start(file: &ObjectFile, options: &ObjectOptions) -> Result<Box<dyn EventSource>, LoadError> {
     let refusal = |reason: &dyn Display| LoadError::Target(format!("cannot attach {}: {reason}", file.path.display()));
     if let Some(map) = file.maps.iter().find(|map| map.is_pinned) {
         return Err(refusal(&format!(

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-/// The settings for [`start_with_options`](super::start_with_options).
+/// The settings for [`start`](super::start).
 #[derive(Debug, Clone, Default)]
 pub struct ObjectOptions {
     /// The interface of the network programs that `hooks` does not name.

@@ -76,7 +76,11 @@ fn other_files_are_refused() {
 #[test]
 fn an_interface_is_refused_without_an_xdp_program() {
     let file = ObjectFile::read(&fixture("counter")).unwrap();
-    let error = object::start(&file, Some("lo")).err().unwrap().to_string();
+    let options = ObjectOptions {
+        interface: Some("lo".to_owned()),
+        ..ObjectOptions::default()
+    };
+    let error = object::start(&file, &options).err().unwrap().to_string();
     assert!(error.contains("--interface applies only to an XDP program"), "{error}");
 }
 
@@ -85,7 +89,11 @@ fn events_and_map_elements_appear_as_hex() {
     if !can_trace() {
         return;
     }
-    let mut source = object::start(&ObjectFile::read(&fixture("counter")).unwrap(), None).unwrap();
+    let mut source = object::start(
+        &ObjectFile::read(&fixture("counter")).unwrap(),
+        &ObjectOptions::default(),
+    )
+    .unwrap();
     assert_eq!(
         source.take_notices(),
         ["program `allow_devices` is not attached: section `cgroup/dev` is unsupported"]
@@ -115,7 +123,7 @@ fn an_unknown_hook_is_named() {
     }
     let mut options = ObjectOptions::default();
     options.hooks.push("idle=qd_missing".parse().unwrap());
-    let error = object::start_with_options(&ObjectFile::read(&fixture("classifier")).unwrap(), &options);
+    let error = object::start(&ObjectFile::read(&fixture("classifier")).unwrap(), &options);
     assert_eq!(
         error.err().unwrap().to_string(),
         "cannot attach program `idle` to `qd_missing`: hook not found"
@@ -127,10 +135,13 @@ fn a_rejected_program_gives_the_end_of_the_verifier_log() {
     if !can_trace() {
         return;
     }
-    let error = object::start(&ObjectFile::read(&fixture("rejected")).unwrap(), None)
-        .err()
-        .unwrap()
-        .to_string();
+    let error = object::start(
+        &ObjectFile::read(&fixture("rejected")).unwrap(),
+        &ObjectOptions::default(),
+    )
+    .err()
+    .unwrap()
+    .to_string();
     assert!(error.starts_with("the kernel rejected program `unchecked`"), "{error}");
     assert!(error.contains("map_value_or_null"), "{error}");
 }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{EngineHandle, Instant, Mono, Policy, SourceId, Timestamp};
+use qd_diagnosis::Window;
 use qd_pane::{
     OpenContext, Refused,
     incident::Incident,
@@ -71,7 +72,7 @@ impl Publisher {
                 recorder.commit_streams();
             }
             let events = update.events.iter();
-            outlet.publish(events.map(|event| finding_record(outlet.source(), at, event)));
+            outlet.publish(events.map(|event| finding_record(outlet.source(), at, event, &Window::default())));
         }
         stored.err().map(|error| format!("No history is stored: {error}"))
     }

@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 use qd_core::{Bytes, Clock, Instant, Record, Severity, SourceId};
 use qd_flows::FlowStore;
 use qd_kit::Series;
+use qd_os::text::escape_line;
 use qd_probe_http::{ObservedFlow, Stats};
 use qd_probe_protocols::Protocol;
-use qd_proxy_content::{Rules, escape};
+use qd_proxy_content::Rules;
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::Flow;
 use qd_redact::Redactor;
@@ -127,7 +128,7 @@ impl Feed {
             wall: flow.started.after(flow.duration.unwrap_or_default()),
             mono: self.clock.mono(),
         };
-        let text = |text: &str| (!text.is_empty()).then(|| escape(text));
+        let text = |text: &str| (!text.is_empty()).then(|| escape_line(text));
         let (protocol, status) = (origin.protocol_name(flow), status_text(flow));
         let prefix = if is_http { &flow.method } else { protocol };
         Record::build(&self.source, at, severity)
@@ -147,7 +148,7 @@ impl Feed {
             .field("tls", flow.tls.is_some())
             .field("error", text(&flow.error))
             .field("flow", flow.id)
-            .body(escape(&format!("{prefix} {} {status}", flow.path)))
+            .body(escape_line(&format!("{prefix} {} {status}", flow.path)))
             .finish()
     }
 }

@@ -334,7 +334,7 @@ impl View for HttpView {
             let age = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
             if age >= SLOW_REQUEST_AGE {
                 let text = format!("pending for {} s: {} {}", age.as_secs(), request.method, request.path);
-                lines.push(line(qd_proxy_content::escape(&text), Role::TextWarn));
+                lines.push(line(qd_os::text::escape_line(&text), Role::TextWarn));
             }
         }
         let hint = if stats.tls_connections > 0 && !self.has_tls {

@@ -8,9 +8,9 @@ use qd_core::{
 };
 use qd_flows::{ColumnSpec, FlowItem, FlowOrigin, FlowRecord, PATHS_TAB, StoredFlow, endpoint_name, flow_row};
 use qd_kit::{Column, Line, Row, Tab, field, format};
+use qd_os::text::escape_line;
 use qd_probe_http::{Incomplete, Role};
 use qd_probe_protocols::{Protocol, UndecodedReason};
-use qd_proxy_content::escape;
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::flow::FlowProtocol;
 use qd_ui::Role as Style;
@@ -135,7 +135,7 @@ impl FlowOrigin for Origin {
         } else {
             lines.push(field(
                 "result",
-                escape(format!("{} {}", status_text(record), record.error).trim_end()),
+                escape_line(format!("{} {}", status_text(record), record.error).trim_end()),
             ));
             lines.extend(
                 self.observation
@@ -150,7 +150,7 @@ impl FlowOrigin for Origin {
             Vec::new(),
             field("process", format!("{}, as {role}", self.observation.pid)),
             field("client", or_dash(record.src.map(|src| src.to_string()))),
-            field("endpoint", or_dash(Some(escape(&record.endpoint)))),
+            field("endpoint", or_dash(Some(escape_line(&record.endpoint)))),
             field(
                 "tls",
                 if record.tls.is_some() || self.undecoded == Some(UndecodedReason::Encrypted) {

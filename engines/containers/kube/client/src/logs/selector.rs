@@ -107,13 +107,9 @@ impl LogSelector {
         }
     }
 
-    /// Starts to watch the pods. Fails only if the kubeconfig is unusable; `status` shows all other errors.
-    pub async fn watch(self, status: FollowStatus) -> Result<PodLogs, Error> {
-        self.watch_in(None, status).await
-    }
-
-    /// Like [`LogSelector::watch`], but fails if the context names another cluster than `cluster`.
-    pub async fn watch_in(self, cluster: Option<ClusterId>, status: FollowStatus) -> Result<PodLogs, Error> {
+    /// Starts to watch the pods. Fails only if the kubeconfig is unusable, or if the context names another cluster than
+    /// `cluster`; `status` shows all other errors.
+    pub async fn watch(self, cluster: Option<ClusterId>, status: FollowStatus) -> Result<PodLogs, Error> {
         let config = ClientConfig {
             kubeconfig: self.kubeconfig,
             context: self.context,

@@ -4,7 +4,6 @@ mod certificates;
 mod configured;
 mod kernel;
 pub(crate) mod postmortem;
-pub(crate) mod services;
 mod unit_logs;
 
 use std::{

@@ -21,7 +21,7 @@ const TAIL_BYTES: u64 = 256 << 10;
 /// A log file and its writers.
 #[derive(Debug, Clone, Default)]
 pub struct FoundLog {
-    /// A path for [`crate::files::open_regular`].
+    /// A path for [`qd_inspect::files::open_regular`].
     pub path: String,
     /// The path as its writer knows it.
     pub label: String,

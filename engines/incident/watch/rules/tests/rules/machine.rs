@@ -185,11 +185,10 @@ impl Simulation {
 
     fn take_sample(&mut self) {
         let name_of = |id: &str| id.starts_with('a').then(|| "web".to_owned());
-        self.events.extend(self.detector.update_with_evidence(
-            &Arc::new(self.sample.clone()),
-            &self.evidence,
-            &name_of,
-        ));
+        self.events.extend(
+            self.detector
+                .update(&Arc::new(self.sample.clone()), &self.evidence, &name_of),
+        );
         // In every test, the stored facts alone must give the same findings.
         let stored = serde_json::to_string(self.detector.window()).unwrap();
         let mut live = Vec::from_iter(self.active().into_iter().map(Arc::unwrap_or_clone));

@@ -75,7 +75,7 @@ fn a_server_is_timed_until_its_plaintext_is_requested() {
     };
     let mut config = TrafficConfig::default();
     config.is_server_only = true;
-    let mut probe = TrafficProbe::start(&target, config).unwrap();
+    let mut probe = TrafficProbe::start(&target, config, &[]).unwrap();
 
     for (protocol, shape) in [(Protocol::Tls, None), (Protocol::Http1, Some("GET /a"))] {
         writeln!(child.stdin.as_ref().unwrap()).unwrap();
