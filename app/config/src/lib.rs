@@ -256,11 +256,5 @@ pub fn preset(name: &str) -> Option<Keymap> {
         .then(|| presets::keymap(name, CopyKeys::Vi))
 }
 
-/// The text of a preset's file.
-#[must_use]
-pub fn preset_text(name: &str) -> Option<&'static str> {
-    presets::text(name)
-}
-
 #[cfg(test)]
 mod tests;

@@ -548,7 +548,7 @@ fn mutated_files_never_panic() {
         builtin_layout("shell").unwrap(),
     ]
     .into_iter()
-    .chain(presets::NAMES.iter().filter_map(|n| preset_text(n)))
+    .chain(presets::NAMES.iter().filter_map(|n| presets::text(n)))
     .chain([
         "env { A \"1\"; }\nkeybinds preset=\"tmux\" { raw { bind \"x\" { detach; }; }; }",
         "theme r#\"x\"#",

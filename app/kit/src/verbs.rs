@@ -88,7 +88,6 @@ pub struct SelectedService {
     own_file: Option<String>,
     file: Option<(String, Option<u64>)>,
     message: String,
-    flags: Vec<String>,
     own_keys: Vec<(ServiceVerb, &'static str)>,
     omitted: Vec<ServiceVerb>,
     read_only: Option<String>,
@@ -155,13 +154,6 @@ impl SelectedService {
     #[must_use]
     pub fn with_message(mut self, text: impl Into<String>) -> Self {
         self.message = text.into();
-        self
-    }
-
-    /// Adds flags for `qd manage`, such as those that make it check the identity of a cluster.
-    #[must_use]
-    pub fn with_flags(mut self, flags: impl IntoIterator<Item = String>) -> Self {
-        self.flags.extend(flags);
         self
     }
 
@@ -344,7 +336,6 @@ impl<V: View> Context<V> {
             return Ok(());
         };
         let mut flags = Vec::from_iter(selected.start_ticks.map(|ticks| format!("--started={ticks}")));
-        flags.extend_from_slice(&selected.flags);
         if verb == ServiceVerb::Edit {
             flags.extend(selected.file_flags());
         } else if verb == ServiceVerb::Revert {

@@ -257,12 +257,6 @@ pub struct PaneCountRange {
 }
 
 impl PaneCountRange {
-    /// Any number.
-    pub const ANY: Self = Self {
-        least: 0,
-        most: usize::MAX,
-    };
-
     /// Whether `count` is in the range.
     #[must_use]
     pub const fn holds(self, count: usize) -> bool {

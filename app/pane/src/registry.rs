@@ -194,13 +194,8 @@ impl PaneRegistry {
         self.opener(spec, size, outlet)?.open(spec)
     }
 
-    /// Opens a pane as the list from which a user chooses for another. Its records have its own kind as their
-    /// source, so the pipes and alerts of that other pane do not get them.
-    pub fn make_list(&self, spec: &PaneSpec, size: Size, chooser: Chooser) -> Result<Box<dyn Pane>, Refused> {
-        self.list_opener(spec, size, chooser)?.open(spec)
-    }
-
-    /// Like [`PaneRegistry::opener`], for [`PaneRegistry::make_list`].
+    /// Like [`PaneRegistry::opener`], for the list from which a user chooses for another pane. Its records have its own
+    /// kind as their source, so the pipes and alerts of that other pane do not get them.
     pub fn list_opener(&self, spec: &PaneSpec, size: Size, chooser: Chooser) -> Result<PaneOpener, Refused> {
         Ok(PaneOpener {
             chooser: Some(chooser),
@@ -208,19 +203,8 @@ impl PaneRegistry {
         })
     }
 
-    /// Opens a pane that shows its history in a recording, and neither reads nor changes this machine. Fails unless its
-    /// kind has a [`PaneKind::history`] or [`PaneKind::replays_records`].
-    pub fn make_replayed(
-        &self,
-        spec: &PaneSpec,
-        size: Size,
-        outlet: &Arc<Outlet>,
-        recording: &Recording,
-    ) -> Result<Box<dyn Pane>, Refused> {
-        self.replay_opener(spec, size, outlet, recording)?.open(spec)
-    }
-
-    /// Like [`PaneRegistry::opener`], for [`PaneRegistry::make_replayed`].
+    /// Like [`PaneRegistry::opener`], for a pane that shows its history in a recording, and neither reads nor changes
+    /// this machine. Fails unless its kind has a [`PaneKind::history`] or [`PaneKind::replays_records`].
     pub fn replay_opener(
         &self,
         spec: &PaneSpec,

@@ -29,12 +29,12 @@ mod upgrade;
 
 pub use clients::LAYOUT_VARIABLE;
 pub use persist::{Archive, HolderResources, SavedSession};
-pub use process::{SessionLog, logind, release_startup_memory_later};
+pub use process::{SessionLog, logind};
 pub use replay::Replay;
 pub use session::{ServeError, serve, serve_temporary};
 pub use settings::{
     OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, check_layout_with_config,
-    configured_theme, find_theme, layout_dir, theme_dir,
+    configured_theme, layout_dir, theme_dir,
 };
 pub use temporary::{GUIDE_REQUEST, PaletteEntry, TemporarySession, VIEW_VARIABLE};
 pub use upgrade::{

@@ -221,7 +221,7 @@ impl Transport for LocalTransport {
                     let recipient = self.identities.read().get(&to).cloned();
                     if let Some(recipient) = recipient.filter(|recipient| recipient.admits_local(&self.own)) {
                         recipient.retain_own(&mut batch);
-                        member.receive_all(batch);
+                        member.receive(batch);
                     }
                 }
                 (None, Some(abroad)) => abroad.send_to(to, batch),

@@ -299,13 +299,8 @@ impl MemberHandle {
         self.shared.paused.load(Ordering::Acquire)
     }
 
-    /// Queues a message from another node, or drops it if the queue is full.
-    pub fn receive(&self, env: Envelope) {
-        self.receive_all(vec![env]);
-    }
-
-    /// Like [`MemberHandle::receive`], for messages whose entries should share one log sync.
-    pub fn receive_all(&self, messages: Vec<Envelope>) {
+    /// Queues messages from other nodes, or drops them if the queue is full. Their entries share one log sync.
+    pub fn receive(&self, messages: Vec<Envelope>) {
         if self.shared.waiting.fetch_add(messages.len(), Ordering::Relaxed) >= MAX_WAITING {
             self.shared.waiting.fetch_sub(messages.len(), Ordering::Relaxed);
             return;

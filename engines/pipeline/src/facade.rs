@@ -30,11 +30,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns whether there are no errors.
-    pub fn is_valid(&self) -> bool {
-        self.errors.is_empty()
-    }
-
     fn new(files: &Files, errors: &[ConfigError]) -> Report {
         Report {
             errors: errors.iter().map(|e| files.render(e)).collect(),

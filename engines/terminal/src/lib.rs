@@ -34,5 +34,5 @@ pub use scrollback::{ClosedBlock, block_number, split_blocks};
 pub use store::can_be_held;
 pub use vt::{
     CELLS_MAX, CHECKPOINT_FORM, Case, Checkpoint, Direction, LinesCopy, Match, MatchCount, Pos, Query, QueryKind,
-    RestoredVt, SYNC_TIMEOUT, ScrollbackLimits, Shape, Vt, WordMatch,
+    RestoredVt, ScrollbackLimits, Shape, Vt, WordMatch,
 };

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use qd_vm_devices::Memory;
 use qd_vm_devices::mmds::{self, Mmds};
 use qd_vm_devices::serial::PolledOutput;
-use qd_vm_devices::virtio::{Device, mmio};
+use qd_vm_devices::virtio::mmio;
 use qd_vm_model::VmConfig;
 
 use crate::console::Console;
@@ -292,25 +292,9 @@ impl Machine {
         self.bus.keyboard.lock().ctrl_alt_del()
     }
 
-    /// Changes a virtio device and raises a configuration change interrupt. Returns `None` if `id` is unknown.
-    pub fn change<T>(&self, id: &str, change: impl FnOnce(&mut dyn Device) -> T) -> Option<T> {
-        let i = self.names.iter().position(|n| n.1 == id)?;
-        let slot = self.bus.slots.get(i)?;
-        let mut out = None;
-        slot.mmio.reconfigure(|device| out = Some(change(device)));
-        // Throttled requests may be able to continue now.
-        slot.notify_all();
-        out
-    }
-
     /// Returns the configuration that the machine was built or restored with.
     pub const fn config(&self) -> &VmConfig {
         &self.config
-    }
-
-    /// Returns the MMDS store.
-    pub const fn mmds(&self) -> &Arc<Mmds> {
-        &self.mmds
     }
 
     /// Its memory.

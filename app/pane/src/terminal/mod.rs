@@ -176,12 +176,6 @@ impl TerminalPane {
         self.term.holder_key()
     }
 
-    /// Returns whether [`TerminalPane::settle`] has memory to release.
-    #[must_use]
-    pub fn unsettled(&self) -> bool {
-        self.term.unsettled()
-    }
-
     /// Releases memory that is only needed while the program is active.
     pub fn settle(&mut self) {
         self.term.settle();

@@ -3,16 +3,15 @@
 use std::{
     collections::HashSet,
     path::PathBuf,
-    sync::{Arc, mpsc},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use qd_core::{Wake, filter::FieldType};
 use qd_kit::{ActionSpec, Column, Form, Line, ResourcePane, Row, Tab, TimeCursor, View, guard::Access, line};
-use qd_mux::PaneSpec;
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
-    Fronts, Pane, PaneKind, SessionHooks,
+    Fronts, Pane, SessionHooks,
     choice::{Chooser, Target, TargetFinder},
 };
 use qd_tty::Size;
@@ -28,32 +27,6 @@ const TABS: &[Tab] = &[Tab::table("Targets", COLUMNS).table_first()];
 const FIRST_SCAN_WAIT: Duration = Duration::from_secs(3);
 
 type Context = qd_kit::Context<ChoiceView>;
-
-/// A list of the things that a pane can be used on. It connects to none of them.
-pub struct ChoicePane {
-    /// The pane that draws the list.
-    pub pane: Box<dyn Pane>,
-    /// Receives the spec to start. For the layout's own settings it equals the original.
-    pub chosen: mpsc::Receiver<PaneSpec>,
-}
-
-impl ChoicePane {
-    /// Creates the choice for `spec`, whose directory resolves to `cwd`. Discovery starts at the first draw.
-    #[must_use]
-    pub fn new(
-        fronts: Fronts,
-        kind: &PaneKind,
-        spec: PaneSpec,
-        cwd: PathBuf,
-        shell_dir: Option<PathBuf>,
-        time: TimeCursor,
-        wake: Wake,
-    ) -> Self {
-        let (chooser, chosen) = Chooser::new(kind, spec, cwd);
-        let pane = plain_list(fronts, chooser, shell_dir, time, wake);
-        Self { pane, chosen }
-    }
-}
 
 /// Creates the list of what the fronts find for a kind of pane.
 pub(crate) fn plain_list(

@@ -5,7 +5,6 @@ mod idle;
 mod still;
 mod timeline;
 
-pub use choice::ChoicePane;
 pub(crate) use choice::plain_list;
 pub use idle::IdlePane;
 pub use still::RecordedScreen;

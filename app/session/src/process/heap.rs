@@ -45,13 +45,3 @@ pub(crate) fn trim() {
         mi_collect(true);
     }
 }
-
-/// Releases this process's free heap pages in a few seconds, on a thread that then exits.
-pub fn release_startup_memory_later() {
-    let release = || {
-        std::thread::sleep(STARTUP_TIME);
-        trim();
-    };
-    // Without a thread, the allocator keeps the pages for reuse.
-    let _detached = std::thread::Builder::new().name("qd-release".into()).spawn(release);
-}

@@ -7,5 +7,4 @@ pub mod logind;
 pub(crate) mod probe;
 pub(crate) mod shell_command;
 
-pub use heap::release_startup_memory_later;
 pub use log::SessionLog;

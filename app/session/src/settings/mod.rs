@@ -33,7 +33,7 @@ pub(crate) use layouts::{MAX_FILE_BYTES, is_installed};
 pub use layouts::{check_layout, check_layout_with_config, layout_dir};
 pub use options::{Options, RestorePolicy, TestPanes, Welcome};
 pub(crate) use paths::{INPUT_SETTINGS, expand_spec, is_path_setting};
-pub use themes::{configured_theme, find_theme, theme_dir};
+pub use themes::{configured_theme, theme_dir};
 
 /// The environment variable that passes the options of `qd options` to a new session, as configuration text.
 pub const OPTIONS_VARIABLE: &str = "QD_OPTIONS";

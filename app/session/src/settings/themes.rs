@@ -41,11 +41,6 @@ fn kdl_themes(config: &Config) -> (Vec<KdlTheme>, Vec<String>) {
     (themes, errors)
 }
 
-/// Finds a theme by name with the default configuration. Fails when there is none, or its file is invalid.
-pub fn find_theme(name: &str) -> Result<Theme, String> {
-    configured_theme(&Config::default(), name)
-}
-
 /// Finds a theme by name: the user's before the built-in ones. A similar theme, with its own name, stands in for one
 /// that only zellij ships. Fails when there is none, or its file is invalid.
 pub fn configured_theme(config: &Config, name: &str) -> Result<Theme, String> {

@@ -45,12 +45,6 @@ macro_rules! roles {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// Returns a short description.
-            #[must_use]
-            pub const fn doc(self) -> &'static str {
-                match self { $(Self::$variant => $doc,)* }
-            }
-
             /// Returns the surface that it is drawn on.
             #[must_use]
             pub const fn surface(self) -> Surface {

@@ -152,15 +152,6 @@ impl Cursor {
         }
     }
 
-    /// Returns whether an event at `at` is visible: not after the timestamp, or inside the range.
-    pub fn shows(self, at: Timestamp) -> bool {
-        match self {
-            Cursor::Live => true,
-            Cursor::At(moment) => at <= moment,
-            Cursor::Range(from, to) => from <= at && at <= to,
-        }
-    }
-
     /// Formats the cursor for the status line: `LIVE`, `12:03:41 (−4m)`, `12:00:00 – 12:05:00`.
     pub fn describe(self, now: Timestamp, zone: &TimeZone) -> String {
         match self {
@@ -273,14 +264,5 @@ mod tests {
         cursor.clone().set(at);
         assert!(watch.has_changed().unwrap());
         assert_eq!(cursor.get(), at);
-    }
-
-    #[test]
-    fn the_cursor_decides_what_is_in_view() {
-        assert!(Cursor::Live.shows(Timestamp(5)));
-        assert!(Cursor::At(Timestamp(5)).shows(Timestamp(5)));
-        assert!(!Cursor::At(Timestamp(5)).shows(Timestamp(6)));
-        assert!(!Cursor::range(Timestamp(9), Timestamp(7)).shows(Timestamp(6)));
-        assert!(Cursor::range(Timestamp(9), Timestamp(7)).shows(Timestamp(8)));
     }
 }

@@ -62,11 +62,6 @@ impl Severity {
     pub fn number(self) -> u8 {
         1 + 4 * self as u8
     }
-
-    /// Converts an OpenTelemetry severity number. Returns `None` outside 1 to 24.
-    pub fn from_number(number: u8) -> Option<Severity> {
-        Self::ALL.get(usize::from(number.checked_sub(1)? / 4)).copied()
-    }
 }
 
 impl fmt::Display for Severity {
@@ -477,10 +472,7 @@ mod tests {
         assert_eq!("crit".parse(), Ok(Severity::Fatal));
         assert!("loud".parse::<Severity>().is_err());
         for severity in Severity::ALL {
-            assert_eq!(Severity::from_number(severity.number()), Some(severity));
             assert_eq!(severity.name().parse(), Ok(severity));
         }
-        assert_eq!(Severity::from_number(0), None);
-        assert_eq!(Severity::from_number(25), None);
     }
 }

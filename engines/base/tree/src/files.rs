@@ -71,11 +71,6 @@ impl Files {
         self.files.get(usize::from(file.0)).map(|(_, text)| text.as_str())
     }
 
-    /// Returns the names of all files.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.files.iter().map(|(name, _)| name.as_str())
-    }
-
     /// Redacts these values from all later messages. Values under 4 bytes are ignored, as they would match everywhere.
     pub fn hide(&mut self, values: impl IntoIterator<Item = String>) {
         self.secrets

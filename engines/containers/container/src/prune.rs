@@ -267,15 +267,6 @@ mod tests {
     }
 
     #[test]
-    fn a_redacted_label_neither_matches_nor_differs() {
-        let volume = json!({"Name": "a", "Labels": {"tier": "db", "password": "hunter2hunter2"}});
-        let all = inventory(&[], ResourceKind::Volume, &[volume]);
-        let answers =
-            ["tier", "tier=db", "tier=web", "absent=x", "password=x"].map(|label| all.resources[0].has_label(label));
-        assert_eq!(answers, [Some(true), Some(true), Some(false), Some(false), None]);
-    }
-
-    #[test]
     fn a_resource_that_changed_after_the_preview_is_kept() {
         let parse = |containers: &[Value], tags: &[&str]| {
             inventory(containers, ResourceKind::Image, &[image("a", "", tags)])

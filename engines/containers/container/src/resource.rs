@@ -125,18 +125,6 @@ impl Resource {
         self.is_intermediate && self.used_by.is_empty()
     }
 
-    /// Returns whether it has a label, given as `NAME` or `NAME=VALUE`. The answer is unknown for a redacted value.
-    #[must_use]
-    pub fn has_label(&self, label: &str) -> Option<bool> {
-        let Some((name, wanted)) = label.split_once('=') else {
-            return Some(self.labels.contains_key(label));
-        };
-        match self.labels.get(name) {
-            Some(value) if value.contains(qd_redact::MARKER) => None,
-            value => Some(value.is_some_and(|value| value == wanted)),
-        }
-    }
-
     /// Returns `in use`, `parent` (of another image), `built-in`, `in pod`, `external`, `stopped`, `dangling` or
     /// `unused`.
     #[must_use]

@@ -1,6 +1,6 @@
 //! Drives all Raft groups of a node.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use qd_kv_model::{
     Admin, Command, HardState, LogWrite, NewRegion, NodeId, Payload, PeerChange, PeerId, Region, RegionId, RegionLog,
@@ -538,11 +538,6 @@ impl Node {
         }
         self.answer_reads(region);
         Ok(())
-    }
-
-    /// Returns the regions that have a peer here, initialized or not.
-    pub fn regions(&self) -> BTreeSet<RegionId> {
-        self.peers.keys().copied().collect()
     }
 }
 

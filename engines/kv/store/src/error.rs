@@ -112,15 +112,6 @@ impl StoreError {
             }
         }
     }
-
-    /// Returns whether the disk is full. This can be transient, and the node reports itself as busy.
-    pub fn is_disk_full(&self) -> bool {
-        match self {
-            Self::Sqlite { source, .. } => source.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull),
-            Self::File { source, .. } => source.kind() == std::io::ErrorKind::StorageFull,
-            _ => false,
-        }
-    }
 }
 
 impl From<StoreError> for ReadError {

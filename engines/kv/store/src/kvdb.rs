@@ -180,7 +180,7 @@ fn upgrade(db: &Connection) -> rusqlite::Result<()> {
 #[derive(Debug)]
 pub struct KvBatch<'a> {
     kv: &'a mut KvDb,
-    applied: BTreeMap<RegionId, Option<u64>>,
+    applied: BTreeMap<RegionId, u64>,
     done: bool,
 }
 
@@ -224,7 +224,7 @@ impl KvBatch<'_> {
     pub fn put_region(&mut self, state: &RegionState) -> Result<(), StoreError> {
         let row = (state.region.id as i64, state.encode());
         self.run(|rows| rows.execute("INSERT OR REPLACE INTO region VALUES (?1,?2)", row))?;
-        self.applied.insert(state.region.id, Some(state.applied));
+        self.applied.insert(state.region.id, state.applied);
         Ok(())
     }
 
@@ -233,25 +233,13 @@ impl KvBatch<'_> {
         region(&self.kv.db, &self.kv.path, id)
     }
 
-    /// Deletes a region's state, but not its data. Fails like [`KvBatch::modify`].
-    pub fn forget_region(&mut self, id: RegionId) -> Result<(), StoreError> {
-        self.run(|rows| rows.execute("DELETE FROM region WHERE id=?1", [id as i64]))?;
-        self.applied.insert(id, None);
-        Ok(())
-    }
-
     /// Commits. The writes now survive a process crash, and survive a power loss after the next checkpoint.
     /// Fails on a write error, which disables further writes.
     pub fn commit(mut self) -> Result<(), StoreError> {
         self.run(|rows| rows.values.commit())?;
         self.run(|rows| rows.execute("COMMIT", []))?;
         self.done = true;
-        for (region, applied) in std::mem::take(&mut self.applied) {
-            match applied {
-                Some(index) => self.kv.applied.insert(region, index),
-                None => self.kv.applied.remove(&region),
-            };
-        }
+        self.kv.applied.extend(std::mem::take(&mut self.applied));
         Ok(())
     }
 }

@@ -59,13 +59,6 @@ impl WaitGraph {
         }
     }
 
-    /// Removes all waits of a finished transaction.
-    pub fn forget(&mut self, waiter: Ts) {
-        if let Some(of) = self.edges.remove(&waiter) {
-            self.count -= of.len();
-        }
-    }
-
     /// Iterates over the (waiter, holder, key) edges.
     pub fn edges(&self) -> impl Iterator<Item = (Ts, Ts, &[u8])> {
         self.edges.iter().flat_map(|(waiter, of)| {

@@ -367,11 +367,6 @@ impl ClusterStatus {
         self.regions.iter().find(|r| r.id == id)
     }
 
-    /// Returns the region that contains a key.
-    pub fn region_of(&self, key: &[u8]) -> Option<&Region> {
-        self.regions.iter().find(|r| r.contains(key))
-    }
-
     /// Returns the totals over a node's replicas.
     pub fn sum(&self, node: NodeId) -> NodeSummary {
         let mut sum = NodeSummary::default();

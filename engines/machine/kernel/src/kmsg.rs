@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use qd_core::{Clock, RealClock, Timestamp};
-use rustix::fs::{Mode, OFlags, SeekFrom};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::time::ClockId;
 
@@ -155,14 +155,6 @@ impl KmsgReader {
             return Err(KmsgError::NotFound);
         }
         Ok(KmsgReader::from_fd(fd))
-    }
-
-    /// Opens the log after its newest record.
-    pub fn open_at_end() -> Result<KmsgReader, KmsgError> {
-        let mut reader = KmsgReader::open()?;
-        reader.drained_at = Some(RealClock::new().now().wall);
-        rustix::fs::seek(&reader.fd, SeekFrom::End(0)).map_err(io::Error::from)?;
-        Ok(reader)
     }
 
     /// Reads from a non-blocking descriptor that returns one record per read, such as a datagram socket.

@@ -26,7 +26,7 @@ pub use encode::{
     EncodeError, EncodeReport, Encoder, EncodingConfig, MetricTagValues, SinkType, TimestampFormat, Transformer,
 };
 pub use framing::{Framer, FramingConfig, FramingEncoder, FramingEncoderConfig, FramingError};
-pub use template::{EventRef, RenderError, Template, TemplateError, UnsignedIntTemplate, timezone_offset};
+pub use template::{EventRef, RenderError, Template, TemplateError, timezone_offset};
 pub use yearless::vrl_functions;
 
 /// Deserializes a string of exactly one ASCII character, as in Vector's configuration.

@@ -28,9 +28,6 @@ pub enum TemplateError {
     /// A field reference that is not a valid path.
     #[error("invalid field reference `{{{{ {0} }}}}`")]
     Path(String),
-    /// A constant that should have been a number.
-    #[error("invalid number `{0}`: expected a non-negative integer")]
-    Number(String),
 }
 
 /// A template that could not be rendered with an event.
@@ -42,9 +39,6 @@ pub enum RenderError {
     /// The output violates the template's confinement.
     #[error(transparent)]
     Confined(#[from] crate::confine::ConfineError),
-    /// The rendered text should have been a number.
-    #[error("invalid number `{0}`: expected a non-negative integer")]
-    Number(String),
 }
 
 /// A reference to an event in any representation.
@@ -482,60 +476,4 @@ pub fn timezone_offset(name: &str) -> Option<FixedOffset> {
         TimeZone::Local => now.with_timezone(&chrono::Local).offset().fix(),
         TimeZone::Named(tz) => now.with_timezone(&tz).offset().fix(),
     })
-}
-
-/// A non-negative integer, or a template that renders to one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UnsignedIntTemplate {
-    /// A constant.
-    Number(u64),
-    /// A template.
-    Template(Template),
-}
-
-impl UnsignedIntTemplate {
-    /// Parses a number or a template.
-    ///
-    /// # Errors
-    /// [`TemplateError`]: an invalid template, or a constant that is not a number.
-    pub fn parse(source: &str) -> Result<UnsignedIntTemplate, TemplateError> {
-        let t = Template::parse(source)?;
-        if t.is_static() {
-            return source
-                .parse()
-                .map(UnsignedIntTemplate::Number)
-                .map_err(|_| TemplateError::Number(source.to_owned()));
-        }
-        Ok(UnsignedIntTemplate::Template(t))
-    }
-
-    /// Returns the number for an event.
-    ///
-    /// # Errors
-    /// [`RenderError`]: missing fields, or output that is not a number.
-    pub fn render(&self, event: EventRef<'_>) -> Result<u64, RenderError> {
-        match self {
-            UnsignedIntTemplate::Number(n) => Ok(*n),
-            UnsignedIntTemplate::Template(t) => {
-                let text = t.render(event)?;
-                text.parse().map_err(|_| RenderError::Number(text))
-            }
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for UnsignedIntTemplate {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let node = qd_pipeline_config::Node::deserialize(deserializer)?;
-        match &node.value {
-            qd_pipeline_config::NodeValue::Int(i) => u64::try_from(*i)
-                .map(UnsignedIntTemplate::Number)
-                .map_err(|_| D::Error::custom("expected a non-negative integer")),
-            qd_pipeline_config::NodeValue::String(s) => UnsignedIntTemplate::parse(s).map_err(D::Error::custom),
-            _ => Err(D::Error::custom(format!(
-                "expected an integer or a template, found {}",
-                node.kind()
-            ))),
-        }
-    }
 }

@@ -11,12 +11,11 @@ use std::{
     sync::Arc,
 };
 
-use qd_core::Severity;
 use qd_os::lock::LockGuard;
 use serde::{Deserialize, Serialize};
 use vrl::path::OwnedValuePath;
 
-use crate::{Context, Counter, InternalLog, LogEvent, Value};
+use crate::{Context, Counter, LogEvent, Value};
 
 /// The size of a file in bytes, unless one request's letters are larger. A sink has two files.
 pub const MAX_BYTES: u64 = 32 * 1024 * 1024;
@@ -102,7 +101,6 @@ struct Shared {
     name: String,
     max: u64,
     kept: Counter,
-    log: InternalLog,
 }
 
 /// A sink's store of rejected events. Clones share one file, which is opened on the first write.
@@ -148,7 +146,6 @@ impl DeadLetters {
             name,
             max,
             kept: cx.telemetry.counter("component_dead_letter_events_total"),
-            log: cx.log.clone(),
         }))
     }
 
@@ -187,24 +184,6 @@ impl DeadLetters {
         let directory = File::open(&self.0.dir)?;
         directory.lock()?;
         Ok(LockGuard(directory))
-    }
-
-    /// Stores events with the reason of their rejection. Blocks while the file is written, and logs a failure.
-    pub fn keep<'a>(&self, reason: &str, events: impl IntoIterator<Item = &'a [u8]>) {
-        let letter = |event: &[u8]| DeadLetter {
-            reason: reason.to_owned(),
-            event: event.to_vec(),
-            ..DeadLetter::default()
-        };
-        let letters: Vec<DeadLetter> = events.into_iter().map(letter).collect();
-        if let Err(error) = self.store(&letters) {
-            let message = format!(
-                "cannot store {} rejected events in {}: {error}",
-                letters.len(),
-                self.0.dir.display()
-            );
-            self.0.log.emit(Severity::Error, message, Vec::new());
-        }
     }
 
     /// Stores all of these letters durably, or none. Blocks while the file is written.
@@ -342,7 +321,7 @@ mod tests {
                 proxy: Arc::new(ProxySettings::default()),
             }),
             telemetry: Telemetry::new(),
-            log: InternalLog::new(),
+            log: crate::InternalLog::new(),
             aborted: Arc::new(AtomicBool::new(false)),
         }
     }

@@ -236,11 +236,6 @@ impl Pipeline {
     pub fn log(&self) -> &InternalLog {
         &self.core.options.log
     }
-
-    /// Returns the active plan.
-    pub fn plan(&self) -> Arc<Plan> {
-        self.core.plan.lock().clone()
-    }
 }
 
 /// A subscription to passing events. Dropping it detaches it.

@@ -15,7 +15,7 @@ pub mod target;
 pub mod transforms;
 
 pub use condition::{Condition, compile_condition};
-pub use program::{CompileError, Program, RunError, run_program};
+pub use program::{CompileError, Program, RunError};
 pub use repl::Repl;
 pub use target::{LogTarget, MetricTarget, TagMode};
 pub use transforms::catalog;

@@ -89,7 +89,6 @@ impl Options {
 #[derive(Debug, Clone)]
 pub struct Program {
     program: Arc<vrl::compiler::Program>,
-    source: Arc<str>,
     timezone: TimeZone,
     warnings: Option<String>,
 }
@@ -173,15 +172,9 @@ impl Program {
         let warnings = (!remarks.is_empty()).then_some(remarks);
         Ok(Program {
             program: Arc::new(compiled.program),
-            source: source.into(),
             timezone,
             warnings,
         })
-    }
-
-    /// The source.
-    pub fn source(&self) -> &str {
-        &self.source
     }
 
     /// Returns the rendered compiler warnings.
@@ -251,28 +244,4 @@ pub(crate) fn split_root(event: LogEvent, message: &vrl::path::OwnedValuePath, o
             metadata: event.metadata,
         }),
     }
-}
-
-/// Compiles a program and returns its output or error for each event. Used by non-interactive `qd logs vrl`.
-/// Fails on a program that does not compile.
-pub fn run_program(
-    source: &str,
-    timezone: Option<&str>,
-    events: impl IntoIterator<Item = LogEvent>,
-) -> Result<Vec<Result<Vec<LogEvent>, RunError>>, CompileError> {
-    let options = Options {
-        timezone: timezone.map(str::to_owned),
-        ..Options::default()
-    };
-    let program = Program::compile(source, &options)?;
-    let message = vrl::path::OwnedValuePath::single_field("message");
-    Ok(events
-        .into_iter()
-        .map(|mut event| {
-            program.run(&mut event)?;
-            let mut out = Vec::new();
-            split_root(event, &message, &mut out);
-            Ok(out)
-        })
-        .collect())
 }

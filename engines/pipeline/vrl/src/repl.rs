@@ -3,7 +3,7 @@
 use qd_pipeline_model::{LogEvent, Value};
 use vrl::compiler::{CompileConfig, TypeState, runtime::Runtime};
 
-use crate::{CompileError, Program, functions, target::LogTarget};
+use crate::{CompileError, Program, target::LogTarget};
 
 /// Evaluates lines of VRL. Variables and `.` persist between lines.
 pub struct Repl {
@@ -33,17 +33,6 @@ impl Repl {
     /// Returns the current `.`.
     pub fn object(&self) -> &Value {
         &self.event.value
-    }
-
-    /// Returns the sorted names of the functions with this prefix, for completion.
-    pub fn functions(beginning: &str) -> Vec<&'static str> {
-        let mut names: Vec<_> = functions::all()
-            .iter()
-            .map(|f| f.identifier())
-            .filter(|n| n.starts_with(beginning))
-            .collect();
-        names.sort_unstable();
-        names
     }
 
     /// Evaluates one or more lines and returns the text to show: the value in VRL's notation, or the error. Empty input
@@ -89,10 +78,5 @@ mod tests {
         assert!(r.eval("y").contains("undefined variable"));
         assert!(r.eval("parse_json!(s'{')").contains("unable to parse json"));
         assert_eq!(r.eval("x"), "2");
-    }
-
-    #[test]
-    fn completes() {
-        assert!(Repl::functions("parse_js").contains(&"parse_json"));
     }
 }

@@ -338,28 +338,3 @@ fn route_entries(route: usize, of: &Route) -> Vec<Entry> {
         Route::Tcp(_) | Route::Tls(_) => Vec::new(),
     }
 }
-
-impl Config {
-    /// Returns the index of a connection's TCP or TLS route, using the SNI if there is one.
-    pub fn stream_route(&self, listener: &str, server_name: Option<&str>) -> Option<usize> {
-        let name = server_name.map(str::to_ascii_lowercase);
-        let fit = |route: &Route| -> Option<(bool, usize)> {
-            match (route, &name) {
-                (Route::Tcp(_), _) => Some((false, 0)),
-                (Route::Tls(r), _) if r.hostnames.is_empty() => Some((false, 1)),
-                (Route::Tls(r), Some(name)) => {
-                    let fitting = r.hostnames.iter().filter(|h| h.fits(name));
-                    fitting
-                        .map(|h| (matches!(h.value, Hostname::Exact(_)), h.to_string().len()))
-                        .max()
-                }
-                _ => None,
-            }
-        };
-        // Ties go to the first route.
-        self.routes_of(listener)
-            .filter_map(|(at, route)| Some((fit(route)?, Reverse(at))))
-            .max()
-            .map(|(_, Reverse(at))| at)
-    }
-}

@@ -85,11 +85,6 @@ impl Balancer {
         }
     }
 
-    /// Its strategy.
-    pub fn strategy(&self) -> Strategy {
-        self.strategy
-    }
-
     /// Returns the index of a ready candidate. `key` is the consistent [`hash`](crate::ketama::hash); default: random.
     pub fn pick<C: Candidate>(&self, set: &[C], key: Option<u32>, now: Mono, rng: &mut Rng) -> Option<usize> {
         let fit = |i: usize| set.get(i).is_some_and(|c| c.weight() > 0 && c.is_ready(now));

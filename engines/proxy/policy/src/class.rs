@@ -28,26 +28,16 @@ pub struct GrpcCode(pub u16);
 impl GrpcCode {
     /// Success.
     pub const OK: GrpcCode = GrpcCode(0);
-    /// Cancelled by the client.
-    pub const CANCELLED: GrpcCode = GrpcCode(1);
     /// An unknown error.
     pub const UNKNOWN: GrpcCode = GrpcCode(2);
-    /// The deadline expired.
-    pub const DEADLINE_EXCEEDED: GrpcCode = GrpcCode(4);
-    /// The entity was not found.
-    pub const NOT_FOUND: GrpcCode = GrpcCode(5);
     /// The caller lacks permission.
     pub const PERMISSION_DENIED: GrpcCode = GrpcCode(7);
-    /// A quota or limit was exceeded.
-    pub const RESOURCE_EXHAUSTED: GrpcCode = GrpcCode(8);
     /// The method is not implemented.
     pub const UNIMPLEMENTED: GrpcCode = GrpcCode(12);
     /// An internal error.
     pub const INTERNAL: GrpcCode = GrpcCode(13);
     /// The service is temporarily unavailable.
     pub const UNAVAILABLE: GrpcCode = GrpcCode(14);
-    /// Data was lost.
-    pub const DATA_LOSS: GrpcCode = GrpcCode(15);
     /// The caller is not authenticated.
     pub const UNAUTHENTICATED: GrpcCode = GrpcCode(16);
 
@@ -144,15 +134,6 @@ pub fn of_http(status: u16) -> Class {
     if status >= 500 { Class::Failure } else { Class::Success }
 }
 
-/// Classifies a finished gRPC call by `grpc-status` in its headers, else its trailers. A missing or invalid one is a
-/// failure.
-pub fn of_grpc(http: u16, in_headers: Option<&[u8]>, in_trailers: Option<&[u8]>) -> (GrpcCode, Class) {
-    match in_headers.or(in_trailers).and_then(GrpcCode::parse) {
-        Some(code) => (code, code.class()),
-        None => (GrpcCode::of_http(http), Class::Failure),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,12 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_taken_from_headers_then_trailers_then_http() {
-        assert_eq!(
-            of_grpc(200, Some(b"5"), Some(b"13")),
-            (GrpcCode::NOT_FOUND, Class::Success)
-        );
-        assert_eq!(of_grpc(200, None, Some(b"13")), (GrpcCode::INTERNAL, Class::Failure));
+    fn an_http_status_stands_for_a_missing_grpc_status() {
         let missing = [
             (400, 13),
             (401, 16),
@@ -196,9 +172,8 @@ mod tests {
             (418, 2),
         ];
         for (http, code) in missing {
-            assert_eq!(of_grpc(http, None, None), (GrpcCode(code), Class::Failure), "{http}");
+            assert_eq!(GrpcCode::of_http(http), GrpcCode(code), "{http}");
         }
-        assert_eq!(of_grpc(200, Some(b"zero"), None), (GrpcCode::UNKNOWN, Class::Failure));
     }
 
     #[test]

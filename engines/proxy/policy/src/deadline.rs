@@ -1,4 +1,4 @@
-//! Request and attempt deadlines, from route timeouts and `grpc-timeout`.
+//! Request deadlines, from route timeouts and `grpc-timeout`.
 
 use std::time::Duration;
 
@@ -21,7 +21,6 @@ pub struct Timeouts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Deadline {
     total: Option<Mono>,
-    per_try: Option<Duration>,
 }
 
 impl Deadline {
@@ -33,7 +32,6 @@ impl Deadline {
         };
         Deadline {
             total: total.map(|length| after(now, length)),
-            per_try: timeouts.per_try,
         }
     }
 
@@ -46,31 +44,6 @@ impl Deadline {
     pub fn left(&self, now: Mono) -> Option<Duration> {
         self.total.map(|total| total.since(now))
     }
-
-    /// Whether the deadline has passed.
-    pub fn is_over(&self, now: Mono) -> bool {
-        self.total.is_some_and(|total| now >= total)
-    }
-
-    /// Returns the deadline of an attempt sent at `now`, and the timeout that sets it.
-    pub fn of_try(&self, now: Mono) -> Option<(Mono, Limit)> {
-        let own = self.per_try.map(|length| after(now, length));
-        match (own, self.total) {
-            (Some(own), Some(total)) if own < total => Some((own, Limit::Try)),
-            (_, Some(total)) => Some((total, Limit::Request)),
-            (Some(own), None) => Some((own, Limit::Try)),
-            (None, None) => None,
-        }
-    }
-}
-
-/// The timeout that sets a deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Limit {
-    /// The request timeout, after which nothing is retried.
-    Request,
-    /// The per-attempt timeout.
-    Try,
 }
 
 /// Reads `grpc-timeout`: at most eight digits and a unit of `H`, `M`, `S`, `m`, `u` or `n`; `None` for anything else.
@@ -116,10 +89,7 @@ mod tests {
             idle: None,
         };
         let d = Deadline::new(&timeouts, None, ms(50));
-        assert_eq!(d.of_try(ms(50)), Some((ms(350), Limit::Try)));
-        assert_eq!(d.of_try(ms(900)), Some((ms(1_050), Limit::Request)));
         assert_eq!(d.left(ms(550)), Some(millis(500)));
-        assert!(!d.is_over(ms(1_049)) && d.is_over(ms(1_050)));
         assert_eq!(d.left(ms(9_000)), Some(Duration::ZERO));
         // A client shortens it and cannot lengthen it.
         assert_eq!(
@@ -131,10 +101,7 @@ mod tests {
             Some(ms(1_000))
         );
         let none = Deadline::new(&Timeouts::default(), None, ms(0));
-        assert_eq!(
-            (none.of_try(ms(0)), none.left(ms(0)), none.is_over(ms(u32::MAX.into()))),
-            (None, None, false)
-        );
+        assert_eq!(none.left(ms(0)), None);
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! | [`retry`], [`budget`] | retries |
 //! | [`breaker`], [`health`] | circuit breaking and health checks |
 //! | [`queue`], [`shed`], [`limit`] | queueing, load shedding and rate limits |
-//! | [`class`], [`cause`] | response classification and proxy errors |
+//! | [`class`] | response classification |
 //! | [`deadline`] | timeouts |
 //! | [`fault`] | fault injection |
 //! | [`access`] | access control |
@@ -19,7 +19,6 @@ pub mod access;
 pub mod balance;
 pub mod breaker;
 pub mod budget;
-pub mod cause;
 pub mod class;
 pub mod deadline;
 pub mod ewma;
@@ -38,7 +37,6 @@ pub use access::{AccessPolicy, AccessRule, Identity, Peer, Verdict};
 pub use balance::{Balancer, Candidate, Strategy};
 pub use breaker::{BackoffConfig, Breaker, BreakerConfig, BreakerState, Permit, RateConfig};
 pub use budget::{Budget, BudgetConfig};
-pub use cause::Cause;
 pub use class::{Class, GrpcCode};
 pub use deadline::{Deadline, Timeouts};
 pub use ewma::{EwmaConfig, PeakEwma};
@@ -46,7 +44,7 @@ pub use fault::{Fault, FaultAction, FaultSet};
 pub use health::{Health, HealthConfig};
 pub use limit::{Limiter, RateLimit};
 pub use load::{Dispatch, Load};
-pub use queue::{Queue, QueueConfig};
+pub use queue::{Queue, QueueConfig, QueueRefusal};
 pub use retry::{RetryPolicy, RetryRefusal};
 pub use rng::Rng;
 pub use shed::ConcurrencyLimit;

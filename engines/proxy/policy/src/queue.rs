@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::cause::Cause;
 use crate::time::after;
 
 /// Queue settings.
@@ -35,11 +34,20 @@ pub enum Entry {
     Pass,
     /// Wait. The request is counted until [`Queue::leave`].
     Wait {
-        /// The time at which it fails with [`Cause::FailFast`].
+        /// The time at which it fails with [`QueueRefusal::FailFast`].
         until: Mono,
     },
     /// Reject it.
-    Refuse(Cause),
+    Refuse(QueueRefusal),
+}
+
+/// The reason that a request cannot wait in the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueRefusal {
+    /// No endpoint has been ready for the failfast time.
+    FailFast,
+    /// The queue is at its capacity.
+    Full,
 }
 
 /// The state of the endpoints as the queue sees it.
@@ -85,9 +93,9 @@ impl Queue {
             Some(since) => {
                 let until = after(since, self.config.failfast);
                 if now >= until {
-                    Entry::Refuse(Cause::FailFast)
+                    Entry::Refuse(QueueRefusal::FailFast)
                 } else if self.waiting >= self.config.capacity {
-                    Entry::Refuse(Cause::QueueFull)
+                    Entry::Refuse(QueueRefusal::Full)
                 } else {
                     self.waiting += 1;
                     Entry::Wait { until }
@@ -149,7 +157,7 @@ mod tests {
         // A later request has the same deadline as the first.
         assert_eq!(q.enter(Unready, ms(3_900)), Entry::Wait { until: ms(4_000) });
         assert_eq!(q.state(ms(3_999)), QueueState::Blocked { since: ms(1_000) });
-        assert_eq!(q.enter(Unready, ms(4_000)), Entry::Refuse(Cause::FailFast));
+        assert_eq!(q.enter(Unready, ms(4_000)), Entry::Refuse(QueueRefusal::FailFast));
         assert_eq!(q.state(ms(60_000)), QueueState::FailFast { since: ms(1_000) });
         assert_eq!(q.waiting(), 2);
         q.leave();
@@ -167,7 +175,7 @@ mod tests {
         });
         assert!(matches!(q.enter(Unready, ms(0)), Entry::Wait { .. }));
         assert!(matches!(q.enter(Unready, ms(0)), Entry::Wait { .. }));
-        assert_eq!(q.enter(Unready, ms(0)), Entry::Refuse(Cause::QueueFull));
+        assert_eq!(q.enter(Unready, ms(0)), Entry::Refuse(QueueRefusal::Full));
         q.leave();
         assert!(matches!(q.enter(Unready, ms(0)), Entry::Wait { .. }));
         assert_eq!(q.waiting(), 2);

@@ -215,15 +215,6 @@ impl RetryPolicy {
     }
 }
 
-/// Whether a request may be resent once, outside any policy, because its pooled connection was already closed.
-pub fn stale(reused: bool, bytes_back: u64, request: &Replay<'_>) -> bool {
-    reused
-        && bytes_back == 0
-        && request.body == Body::Kept
-        && request.response == Progress::Nothing
-        && request.tries <= 1
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -352,19 +343,5 @@ mod tests {
         }
         // The reserve of 100 and a fifth of the requests.
         assert_eq!(retried, 300);
-    }
-
-    #[test]
-    fn a_stale_connection_is_replaced_once() {
-        assert!(stale(true, 0, &get(1)));
-        assert!(!stale(false, 0, &get(1)) && !stale(true, 1, &get(1)) && !stale(true, 0, &get(2)));
-        assert!(!stale(
-            true,
-            0,
-            &Replay {
-                body: Body::Gone,
-                ..get(1)
-            }
-        ));
     }
 }

@@ -53,8 +53,7 @@ const STAGES: [Stage; 7] = [
 /// A captured body.
 #[derive(Default)]
 pub struct Body {
-    /// The raw start of the body, encoded and unredacted. Display it with [`Flow::show_request`] or
-    /// [`Flow::show_response`].
+    /// The raw start of the body, encoded and unredacted. Redact it before it is displayed.
     pub data: Vec<u8>,
     /// The full length in bytes.
     pub length: u64,
@@ -430,13 +429,7 @@ impl Flow {
         qd_proxy_policy::GrpcCode::parse(value).map(|code| code.0)
     }
 
-    /// Renders the request body: decoded within `limits`, redacted and escaped.
-    pub fn show_request(&self, limits: Limits) -> Option<View> {
-        let body = &self.end.get()?.request_body;
-        Some(self.show(body, &self.request().fields, limits))
-    }
-
-    /// Renders the response body in the same way.
+    /// Renders the response body: decoded within `limits`, redacted and escaped.
     pub fn show_response(&self, limits: Limits) -> Option<View> {
         let body = &self.end.get()?.response_body;
         Some(self.show(body, &self.response()?.fields, limits))

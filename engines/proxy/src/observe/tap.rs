@@ -95,17 +95,6 @@ impl Tap {
     pub fn dropped_errors(&self) -> u64 {
         self.lost.errors.load(Ordering::Relaxed)
     }
-
-    /// Flows that came into the queue.
-    pub fn accepted(&self) -> u64 {
-        self.flows.counters().accepted
-    }
-
-    /// Calls `wake` when the empty queue gets its first flow; see [`stream::Receiver::on_ready`].
-    #[must_use = "the callback goes away with the guard"]
-    pub fn on_ready(&self, wake: qd_core::Wake) -> qd_core::WakeGuard {
-        self.flows.on_ready(wake)
-    }
 }
 
 /// A cloneable handle that lists flows in flight while any [`Tap`] exists.

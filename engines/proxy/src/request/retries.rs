@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_proxy_policy::{
-    Cause, Deadline, Timeouts,
+    Deadline, QueueRefusal, Timeouts,
     breaker::Verdict,
     class, deadline, ketama,
     queue::{Entry, Readiness},
@@ -121,7 +121,7 @@ pub(crate) async fn choose<'a>(
                 let _waiting = QueueGuard(cluster);
                 tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
             }
-            Entry::Refuse(Cause::QueueFull) => return Err(Fault::QueueFull(Arc::clone(&cluster.name))),
+            Entry::Refuse(QueueRefusal::Full) => return Err(Fault::QueueFull(Arc::clone(&cluster.name))),
             Entry::Refuse(_) => return Err(Fault::FailFast(Arc::clone(&cluster.name))),
         }
     }

@@ -74,6 +74,7 @@ impl Scrollback {
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn set_limits(&mut self, max_lines: usize, max_bytes: usize) {
         self.max_lines = max_lines;
         self.max_bytes = max_bytes;

@@ -5,7 +5,6 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
-    time::Instant,
 };
 
 use alacritty_terminal::{
@@ -51,16 +50,6 @@ pub(super) struct ExtraModes {
     pub(super) reverse_screen: bool,
     pub(super) scheme_events: bool,
     pub(super) modify_other: ModifyOtherKeys,
-}
-
-/// A synchronized update (mode 2026).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sync {
-    Closed,
-    /// Open, but the timeout has not been checked yet.
-    Open,
-    /// Open, with the time of the first timeout check.
-    Since(Instant),
 }
 
 /// The kind of a shell mark (OSC 133).
@@ -113,7 +102,8 @@ pub(super) struct Core {
     pub(super) more: ExtraModes,
     /// Stacks of kitty keyboard flags for the main and alternate screens. The last entry is active.
     pub(super) kitty: [Vec<u8>; 2],
-    pub(super) sync: Sync,
+    /// Whether a synchronized update (mode 2026) is open.
+    pub(super) is_syncing: bool,
     pub(super) cursor_shape: CursorShape,
     pub(super) title: String,
     pub(super) titles: Vec<String>,
@@ -153,7 +143,7 @@ impl Core {
             commands: Commands::default(),
             more: ExtraModes::default(),
             kitty: [Vec::new(), Vec::new()],
-            sync: Sync::Closed,
+            is_syncing: false,
             cursor_shape: CursorShape::Default,
             title: String::new(),
             titles: Vec::new(),

@@ -13,10 +13,7 @@ use alacritty_terminal::{
 };
 use qd_tty::CursorShape;
 
-use super::{
-    core::{Core, Sync},
-    parser::Params,
-};
+use super::{core::Core, parser::Params};
 use crate::{ModifyOtherKeys, Scheme, VtEvent};
 
 /// The cell size in pixels reported to programs. Typical of most fonts.
@@ -478,17 +475,7 @@ impl Core {
                 }
                 self.more.urxvt_mouse = on;
             }
-            2026 => {
-                self.sync = if on {
-                    if self.sync == Sync::Closed {
-                        Sync::Open
-                    } else {
-                        self.sync
-                    }
-                } else {
-                    Sync::Closed
-                }
-            }
+            2026 => self.is_syncing = on,
             2031 => self.more.scheme_events = on,
             _ => {
                 if matches!(mode, 1000 | 1002 | 1003) {
@@ -558,7 +545,7 @@ impl Core {
             1015 => own(self.more.urxvt_mouse),
             1042 => self.on(TermMode::URGENCY_HINTS),
             2004 => self.on(TermMode::BRACKETED_PASTE),
-            2026 => own(self.sync != Sync::Closed),
+            2026 => own(self.is_syncing),
             2031 => own(self.more.scheme_events),
             _ => 0,
         }

@@ -22,19 +22,15 @@ mod tests;
 mod types;
 mod view;
 
-use std::time::Instant;
-
 use alacritty_terminal::term::TermMode;
 use qd_tty::{Cell, CursorShape, KeyEvent, MouseEvent, Size};
 
 pub(crate) use self::checkpoint::seal_checkpoint;
 pub use self::checkpoint::{CELLS_MAX, CHECKPOINT_FORM, Checkpoint, RestoredVt};
 pub use self::copy::LinesCopy;
-pub use self::types::{
-    Case, Direction, Match, MatchCount, Pos, Query, QueryKind, SYNC_TIMEOUT, ScrollbackLimits, Shape, WordMatch,
-};
+pub use self::types::{Case, Direction, Match, MatchCount, Pos, Query, QueryKind, ScrollbackLimits, Shape, WordMatch};
 use self::{
-    core::{Core, MarkKind, Sync},
+    core::{Core, MarkKind},
     grid::Dims,
     packed::PackedScreens,
     parser::Parser,
@@ -225,19 +221,7 @@ impl Vt {
     /// Whether a synchronized update (mode 2026) is open: the screen should not be drawn now.
     #[must_use]
     pub fn sync_pending(&self) -> bool {
-        self.core.sync != Sync::Closed
-    }
-
-    /// Returns whether the screen may be drawn, which is when no synchronized update is open. An update is closed once
-    /// [`SYNC_TIMEOUT`] has passed since the first call that saw it.
-    pub fn sync_expired(&mut self, now: Instant) -> bool {
-        match self.core.sync {
-            Sync::Closed => return true,
-            Sync::Open => self.core.sync = Sync::Since(now),
-            Sync::Since(t) if now.saturating_duration_since(t) >= SYNC_TIMEOUT => self.core.sync = Sync::Closed,
-            Sync::Since(_) => {}
-        }
-        self.core.sync == Sync::Closed
+        self.core.is_syncing
     }
 
     /// Scrolls the view by `lines`; more than 0 is back in time. The alternate screen does not scroll.
@@ -480,13 +464,6 @@ impl Vt {
             .as_ref()
             .map_or(rows * (core.dims.cols * cell + 32), PackedScreens::memory);
         size_of::<Self>() + grids + core.store.memory() + self.parser.memory()
-    }
-
-    /// Changes the scrollback's limits.
-    pub fn set_limits(&mut self, limits: ScrollbackLimits) {
-        self.core
-            .store
-            .set_limits(usize::try_from(limits.lines).unwrap_or(usize::MAX), limits.bytes);
     }
 
     /// A number that grows whenever what is visible may have changed.

@@ -3,7 +3,7 @@
 use alacritty_terminal::vte::ansi::{Attr, CharsetIndex, Handler, NamedPrivateMode, PrivateMode, StandardCharset};
 
 use super::{
-    core::{Core, ExtraModes, Sync},
+    core::{Core, ExtraModes},
     grid::Tabs,
 };
 use crate::{ModifyOtherKeys, VtEvent};
@@ -49,7 +49,7 @@ impl Core {
         self.last_char = None;
         self.more = ExtraModes::default();
         self.kitty = [Vec::new(), Vec::new()];
-        self.sync = Sync::Closed;
+        self.is_syncing = false;
         self.titles.clear();
         self.colors.clear();
         self.notes.clear();

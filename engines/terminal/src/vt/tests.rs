@@ -629,10 +629,7 @@ fn endless_strings_cost_no_memory() {
 #[test]
 fn synchronized_updates_end() {
     let mut v = fed(80, 24, "\x1b[?2026hhello");
-    let now = Instant::now();
-    assert!(v.sync_pending() && !v.sync_expired(now));
-    assert!(!v.sync_expired(now + SYNC_TIMEOUT / 2));
-    assert!(v.sync_expired(now + SYNC_TIMEOUT) && !v.sync_pending());
+    assert!(v.sync_pending());
     v.feed(b"\x1b[?2026h\x1b[?2026l");
     assert!(!v.sync_pending());
     assert_eq!(screen(&v)[0], "hello");

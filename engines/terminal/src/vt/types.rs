@@ -1,10 +1,5 @@
 //! Data types of the emulator's interface: positions, selections, queries and limits.
 
-use std::time::Duration;
-
-/// Maximum time that a synchronized update (mode 2026) may delay drawing.
-pub const SYNC_TIMEOUT: Duration = Duration::from_millis(150);
-
 /// Limits on a terminal's scrollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ScrollbackLimits {

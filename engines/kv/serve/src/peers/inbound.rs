@@ -35,7 +35,7 @@ impl RemoteNodes {
         own.retain_own(&mut raft);
         let member = self.0.cluster.get().and_then(|cluster| cluster.member(self.0.node));
         if let Some(member) = member.filter(|_| !raft.is_empty()) {
-            member.receive_all(raft);
+            member.receive(raft);
         }
         Ok(())
     }

@@ -88,8 +88,8 @@ fn the_wait_that_closes_a_cycle_fails() {
     g.done(Ts(1), Ts(2), b"a");
     g.wait(Ts(3), Ts(1), b"c").unwrap();
     assert_eq!(g.len(), 2);
-    g.forget(Ts(3));
-    g.forget(Ts(2));
+    g.done(Ts(3), Ts(1), b"c");
+    g.done(Ts(2), Ts(3), b"b");
     assert!(g.is_empty());
     let mut full = WaitGraph::new(0);
     assert!(full.wait(Ts(1), Ts(2), b"a").is_err());

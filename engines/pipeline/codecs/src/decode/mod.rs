@@ -220,11 +220,6 @@ impl Decoder {
         }
     }
 
-    /// Returns whether events are produced as [`Lines`] of the input block.
-    pub fn gives_lines(&self) -> bool {
-        matches!(self.deserializer.codec, Codec::Bytes)
-    }
-
     /// Decodes and consumes all complete frames of `input`. One that the codec cannot parse counts as failed, and its
     /// text becomes the message of a log event.
     ///

@@ -157,13 +157,6 @@ impl EncodingConfig {
             pretty: false,
         })
     }
-
-    /// Plain text.
-    pub fn text() -> EncodingConfig {
-        EncodingConfig::new(SerializerConfig::Text {
-            metric_tag_values: MetricTagValues::Single,
-        })
-    }
 }
 
 const CODECS: [&str; 13] = [

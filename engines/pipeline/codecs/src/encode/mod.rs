@@ -163,11 +163,6 @@ impl Encoder {
         &self.framing
     }
 
-    /// The name of the codec.
-    pub fn codec(&self) -> &'static str {
-        self.codec.name()
-    }
-
     /// The length of GELF's datagrams, if this is GELF; see [`crate::framing::gelf_chunks`].
     pub fn gelf_chunk_size(&self) -> Option<usize> {
         match self.codec {

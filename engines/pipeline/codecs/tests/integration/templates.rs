@@ -5,8 +5,7 @@ use std::path::Path;
 use crate::common::*;
 use proptest::prelude::*;
 use qd_pipeline_codecs::{
-    ConfinementError, EventRef, PathConfinement, RenderError, Template, TemplateError, UnsignedIntTemplate,
-    timezone_offset,
+    ConfinementError, EventRef, PathConfinement, RenderError, Template, TemplateError, timezone_offset,
 };
 use qd_pipeline_model::{Batch, Value};
 use serde_json::json;
@@ -72,26 +71,6 @@ fn bad_templates_are_refused() {
     assert!(matches!(Template::parse("{{ a..b }}"), Err(TemplateError::Path(_))));
     assert!(Template::parse("{{}}").is_ok(), "nothing inside is no reference");
     assert!(config::<Template>(json!(3)).is_err());
-}
-
-#[test]
-fn numbers_come_from_numbers_and_templates() {
-    assert_eq!(
-        config::<UnsignedIntTemplate>(json!(7)).unwrap(),
-        UnsignedIntTemplate::Number(7)
-    );
-    assert_eq!(
-        config::<UnsignedIntTemplate>(json!("7")).unwrap(),
-        UnsignedIntTemplate::Number(7)
-    );
-    assert!(config::<UnsignedIntTemplate>(json!(-7)).is_err());
-    assert!(config::<UnsignedIntTemplate>(json!("x")).is_err());
-    let t: UnsignedIntTemplate = config(json!("{{ n }}")).unwrap();
-    assert_eq!(t.render(EventRef::Value(&value(json!({"n": 12})))), Ok(12));
-    assert_eq!(
-        t.render(EventRef::Value(&value(json!({"n": "-1"})))),
-        Err(RenderError::Number("-1".into()))
-    );
 }
 
 #[test]

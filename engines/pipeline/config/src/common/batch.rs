@@ -82,26 +82,6 @@ impl<D: BatchDefaults> BatchConfig<D> {
         }
     }
 
-    /// Validates `max_bytes` against the receiving service's limit. Fails if it exceeds `limit`.
-    pub fn limit_max_bytes(self, limit: usize) -> Result<Self, ConfigError> {
-        match self.max_bytes {
-            Some(n) if n.get() > limit => Err(ConfigError::new(format!(
-                "`batch.max_bytes` is {n}, but this sink allows at most {limit} bytes"
-            ))),
-            _ => Ok(self),
-        }
-    }
-
-    /// Validates `max_events` against the receiving service's limit. Fails if it exceeds `limit`.
-    pub fn limit_max_events(self, limit: usize) -> Result<Self, ConfigError> {
-        match self.max_events {
-            Some(n) if n.get() > limit => Err(ConfigError::new(format!(
-                "`batch.max_events` is {n}, but this sink allows at most {limit} events"
-            ))),
-            _ => Ok(self),
-        }
-    }
-
     fn read(node: &Node) -> Result<Self, ConfigError> {
         if !matches!(node.value, NodeValue::Table(_)) {
             return Err(ConfigError::new(format!("expected a table, found {}", node.kind())).at(node.span));

@@ -164,17 +164,6 @@ impl ProxyConfig {
             },
         }
     }
-
-    /// Reads `http_proxy`, `https_proxy` and `no_proxy` through `lookup`, trying lower case before upper case.
-    pub fn from_environment(lookup: impl Fn(&str) -> Option<String>) -> ProxyConfig {
-        let get = |name: &str| lookup(name).or_else(|| lookup(&name.to_uppercase()));
-        ProxyConfig {
-            enabled: true,
-            http: get("http_proxy"),
-            https: get("https_proxy"),
-            no_proxy: get("no_proxy").map(|list| split(&list)).unwrap_or_default(),
-        }
-    }
 }
 
 fn split(list: &str) -> Vec<String> {

@@ -144,9 +144,6 @@ fn batches() {
             timeout: Duration::from_millis(250)
         }
     );
-    assert!(
-        batch.limit_max_bytes(1000).is_err() && batch.limit_max_events(7).is_ok() && batch.limit_max_events(6).is_err()
-    );
     for (text, place) in [
         ("{batch: {max_bytes: 0}}", "0"),
         ("{batch: {max_events: -2}}", "-2"),
@@ -240,8 +237,6 @@ fn tls_proxy_healthcheck_acknowledgements() {
         (false, Some("o"), Some("i"))
     );
     assert_eq!(both.no_proxy, ["x"]);
-    let env = ProxyConfig::from_environment(|k| (k == "HTTP_PROXY").then(|| "e".to_owned()));
-    assert_eq!(env.http.as_deref(), Some("e"));
     let on = Acknowledgements::from(true);
     assert!(Acknowledgements::default().or(on).is_enabled() && !Acknowledgements::from(false).or(on).is_enabled());
 }

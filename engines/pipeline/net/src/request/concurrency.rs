@@ -209,11 +209,6 @@ impl Limiter {
         room
     }
 
-    /// Returns the current limit.
-    pub fn limit(&self) -> usize {
-        self.shared.state.lock().limit
-    }
-
     /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.shared.state.lock().in_flight

@@ -148,7 +148,6 @@ fn a_whole_file_is_read() {
         ("echo", "web")
     );
     assert_eq!(c.access("staff").unwrap().policy().rules().len(), 3);
-    assert_eq!(c.stream_route("db", None), Some(2));
 }
 
 #[test]

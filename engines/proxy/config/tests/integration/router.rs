@@ -289,20 +289,3 @@ routes:
     assert_eq!(root.apply(b"/old", 4), b"/");
     assert_eq!(root.apply(b"/old/a", 4), b"/a");
 }
-
-#[test]
-fn tls_routes_go_by_the_name_asked_for() {
-    let (config, _) = rules(
-        "listeners: [{name: l, address: 0, protocol: TLS, tls: {mode: Passthrough}}]
-clusters: [{name: c, endpoints: ['1.2.3.4:443']}]
-routes:
-- {name: wild, kind: TLSRoute, hostnames: ['*.a.test'], rules: [{backendRefs: [c]}]}
-- {name: exact, kind: TLSRoute, hostnames: [b.a.test], rules: [{backendRefs: [c]}]}
-- {name: all, kind: TLSRoute, rules: [{backendRefs: [c]}]}
-",
-    );
-    assert_eq!(config.stream_route("l", Some("B.a.test")), Some(1));
-    assert_eq!(config.stream_route("l", Some("c.a.test")), Some(0));
-    assert_eq!(config.stream_route("l", Some("else")), Some(2));
-    assert_eq!(config.stream_route("l", None), Some(2));
-}

@@ -85,7 +85,7 @@ impl Vt {
     /// pending ones are saved, and replayed output generates its own again. To avoid duplicates, take them before the
     /// checkpoint ([`Vt::take_replies`], [`Vt::take_events`]), and after a replay discard those already handled.
     ///
-    /// An open synchronized update is saved, but its timeout restarts (see [`Vt::sync_expired`]).
+    /// An open synchronized update is saved.
     ///
     /// This is cheap enough to call during heavy output. It costs about a memory copy of the screen's text, as many
     /// lines above it, and the open block (up to about 50 KB of text). Each closed block is copied once.

@@ -15,7 +15,7 @@ use crate::{
     scrollback::NUMBER_MAX,
     vt::{
         commands::{COMMAND_MAX, COMMANDS_MAX},
-        core::{Core, ExtraModes, Mark, MarkKind, Sync},
+        core::{Core, ExtraModes, Mark, MarkKind},
         csi::STACK_MAX,
         grid::Tabs,
         types::Pos,
@@ -75,7 +75,7 @@ pub(super) fn save(c: &Core, out: &mut Vec<u8>) {
         m.backarrow,
         m.reverse_screen,
         m.scheme_events,
-        c.sync != Sync::Closed,
+        c.is_syncing,
         c.palette.scheme == Scheme::Light,
     ];
     for (i, on) in flags.into_iter().enumerate() {
@@ -164,7 +164,7 @@ pub(super) fn load(c: &mut Core, r: &mut Reader<'_>) -> Result<(), RestoreError>
         scheme_events: more(6),
         modify_other: OTHER_KEYS[pick(r, OTHER_KEYS.len())?],
     };
-    c.sync = if more(7) { Sync::Open } else { Sync::Closed };
+    c.is_syncing = more(7);
     let scheme = if more(8) { Scheme::Light } else { Scheme::Dark };
     c.set_charset(CHARSETS[pick(r, CHARSETS.len())?]);
     c.cursor_shape = SHAPES[pick(r, SHAPES.len())?];

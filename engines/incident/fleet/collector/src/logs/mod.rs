@@ -177,18 +177,6 @@ fn configured(view: View, query: &LogQuery) -> Result<View, Error> {
     Ok(view)
 }
 
-/// Runs a query on the texts of logs, each with its name. `zone` is that of times which name none.
-pub fn run_on_texts(
-    query: &LogQuery,
-    texts: Vec<(String, Vec<u8>)>,
-    zone: TimeZone,
-    summary: LogSummary,
-    sink: &mut dyn Sink,
-) -> Result<(), Error> {
-    let copies = texts.into_iter().map(|(name, text)| LogCopy::new(name, text, None));
-    run_on_copies(query, copies.collect(), zone, summary, sink)
-}
-
 /// The bytes of another host's log.
 pub struct LogCopy {
     name: String,
@@ -217,7 +205,7 @@ impl LogCopy {
     }
 }
 
-/// As [`run_on_texts`], for logs with their modification times.
+/// Runs a query on copies of logs. `zone` is that of times which name none.
 pub fn run_on_copies(
     query: &LogQuery,
     copies: Vec<LogCopy>,
