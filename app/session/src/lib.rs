@@ -33,11 +33,11 @@ mod upgrade;
 
 pub use clients::LAYOUT_VARIABLE;
 pub use persist::{Archive, HolderResources, SavedSession};
-pub use process::{SessionLog, logind, release_startup_memory_later};
+pub use process::{SessionLog, logind};
 pub use replay::Replay;
 pub use session::{ServeError, serve, serve_temporary};
 pub use settings::{
-    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme, find_theme,
+    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme,
     layout_dir, theme_dir,
 };
 pub use temporary::{PaletteEntry, TemporarySession, VIEW_VARIABLE};

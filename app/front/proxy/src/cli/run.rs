@@ -19,6 +19,7 @@ use qd_core::{
     EngineHandle, Handle, RealClock, SourceId, Supervisor, Timestamp,
     supervise::{EngineState, Policy, Restart},
 };
+use qd_os::text::escape_line;
 use qd_proxy::{
     Options, Proxy, ProxyEngine, SessionOptions, Tap, TapRequest,
     config::{Mode, ShortConfig},
@@ -27,7 +28,6 @@ use qd_proxy::{
     source::{self, Source},
     workers::{self, LogReader},
 };
-use qd_proxy_content::escape;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{CheckArgs, ModeArg, ProxyArgs};
@@ -90,6 +90,7 @@ impl ProxyArgs {
             balance: self.balance.clone(),
             admin: self.admin.clone(),
             admin_shutdown: self.admin_shutdown,
+            filters: Vec::new(),
         }))
     }
 }
@@ -129,7 +130,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     let source = a.source()?.with_options(&options).map_err(Failure::usage)?;
     // Validate before opening a pane, so that errors are printed here.
     let mut read = source.read().map_err(|e| match source {
-        Source::Short(_) | Source::ShortWithFilters(..) => Failure::usage(e),
+        Source::Short(_) => Failure::usage(e),
         Source::File(_) => Failure::failed(e),
     })?;
     print_warnings(&read.warnings);
@@ -174,7 +175,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
             })));
         }
     };
-    let run = move |config, cx| ProxyEngine::run_prepared(config, engine_session.clone(), open_tap, cx);
+    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), open_tap, cx);
     let handle = supervisor.start_with(SourceId::new(name.as_str()), config, policy, run)?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
@@ -190,7 +191,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
 fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
     let mut settings = match source {
         Source::File(path) => vec![("config", Some(path.display().to_string()))],
-        Source::Short(short) | Source::ShortWithFilters(short, _) => {
+        Source::Short(short) => {
             vec![
                 ("listen", Some(short.listen.join(","))),
                 ("to", pane::list_setting(&short.to, ",")),
@@ -331,7 +332,7 @@ pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
         qd_core::Bytes(flow.response.size),
         flow.cache().map_or_else(String::new, |result| format!("{result}  ")) + &flow.endpoint,
     );
-    format!("{}\n", escape(&text))
+    format!("{}\n", escape_line(&text))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl RemoteNodes {
         own.retain_own(&mut raft);
         let member = self.0.cluster.get().and_then(|cluster| cluster.member(self.0.node));
         if let Some(member) = member.filter(|_| !raft.is_empty()) {
-            member.receive_all(raft);
+            member.receive(raft);
         }
         Ok(())
     }
@@ -159,7 +159,7 @@ impl RemoteNodes {
 
     pub(crate) fn routes(&self, routes: Routes) -> Routes {
         let this = self.clone();
-        routes.on_stream(move |inbound: Streaming<Frame>| -> Messages<Frame> {
+        routes.on_stream(move |_, inbound: Streaming<Frame>| -> Messages<Frame> {
             let (mut tx, rx) = mpsc::channel(4);
             let this = this.clone();
             tokio::spawn(async move {
