@@ -20,7 +20,7 @@ fn an_archive_is_pulled_listed_unpacked_and_removed() {
     house.file("hello", "world");
     tar(&["layer.tar", "hello"]);
     let hash = Sha256::digest(std::fs::read(house.path().join("layer.tar")).unwrap());
-    let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(hash);
     house.file(
         "config.json",
         &format!(r#"{{"rootfs": {{"diff_ids": ["sha256:{hex}"]}}}}"#),

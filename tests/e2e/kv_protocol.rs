@@ -6,7 +6,7 @@ use futures::StreamExt;
 use proptest::prelude::*;
 use prost::Message;
 use qd_kv_client::Client;
-use qd_kv_model::{contains, encode_bytes, hex};
+use qd_kv_model::{contains, encode_bytes};
 use qd_kv_wire::{Call, Regional, batch, call, dial::Dialer, health, kv, meta, pd};
 use tonic::transport::Channel;
 
@@ -68,7 +68,7 @@ impl RawClient {
             }
             self.regions.clear();
         }
-        panic!("no region serves {}", hex(key));
+        panic!("no region serves {}", hex::encode(key));
     }
 
     async fn scan(&mut self, start: &[u8]) -> Vec<Vec<u8>> {
@@ -95,7 +95,7 @@ fn dialer() -> Dialer {
 }
 
 fn split(house: &House, address: &str, key: &[u8], is_raw: bool) {
-    let key = hex(key);
+    let key = hex::encode(key);
     let mut words = vec!["kv", "split", "--hex", &key, "--pd", address];
     words.extend(is_raw.then_some("--raw"));
     until("the split", || house.run(&words).status.success().then_some(()));

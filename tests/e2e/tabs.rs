@@ -476,7 +476,7 @@ fn a_stored_image_is_offered_after_a_rescan_and_runs_over_the_choice() {
     assert!(!house.path().join("home/.local/share").exists());
 
     let blob = |kind: &str, text: &str| {
-        let hex = String::from_iter(Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")));
+        let hex = hex::encode(Sha256::digest(text));
         house.file(&format!("shop/blobs/sha256/{hex}"), text);
         let (media_type, digest) = (format!("application/vnd.oci.image.{kind}"), format!("sha256:{hex}"));
         serde_json::json!({"mediaType": media_type, "digest": digest, "size": text.len()})

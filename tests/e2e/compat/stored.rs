@@ -37,10 +37,6 @@ fn unpacked_since(first: &str) -> impl Iterator<Item = House> + use<> {
     })
 }
 
-fn hex(bytes: impl AsRef<[u8]>) -> String {
-    bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn check_keys(house: &House, address: &str) {
     let export = |flags: &[&str]| -> BTreeMap<String, String> {
         let text = house.ok(&[&["kv", "export", "--hex", "--pd", address], flags].concat());
@@ -49,18 +45,21 @@ fn check_keys(house: &House, address: &str) {
         pairs.map(|pair| (field(&pair, "key"), field(&pair, "value"))).collect()
     };
     let mut expected: BTreeMap<_, _> = (1..=200)
-        .map(|n| (hex(format!("app/{n:03}")), hex(format!("value {n:03}"))))
+        .map(|n| (hex::encode(format!("app/{n:03}")), hex::encode(format!("value {n:03}"))))
         .collect();
     expected.extend([
         (
-            hex("large"),
-            hex((1..=20_000).map(|n| format!("{n}\n")).collect::<String>()),
+            hex::encode("large"),
+            hex::encode((1..=20_000).map(|n| format!("{n}\n")).collect::<String>()),
         ),
-        (hex(b"\0\xff"), hex(b"\0\xff\x80")),
-        (hex("changed"), hex("new")),
+        (hex::encode(b"\0\xff"), hex::encode(b"\0\xff\x80")),
+        (hex::encode("changed"), hex::encode("new")),
     ]);
     assert!(export(&[]) == expected, "the keys differ");
-    assert_eq!(export(&["--raw"]), [(hex("plain"), hex("raw-value"))].into());
+    assert_eq!(
+        export(&["--raw"]),
+        [(hex::encode("plain"), hex::encode("raw-value"))].into()
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, sharing::hex, symbols};
+use crate::{Error, symbols};
 
 /// Higher levels take longer than they save on all but slow links.
 const COMPRESSION: Compression = Compression::new(3);
@@ -53,7 +53,7 @@ impl Executable {
 
     /// Returns the SHA-256 digest, as `sha256sum` prints it.
     pub fn checksum(&self) -> String {
-        hex(&Sha256::digest(&self.bytes))
+        hex::encode(Sha256::digest(&self.bytes))
     }
 
     /// Writes the bytes in gzip's format.

@@ -33,10 +33,6 @@ pub fn socket_dir() -> Option<PathBuf> {
     })
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Returns the socket for a host whose whole configuration is `config`.
 ///
 /// ssh's `%C` is not enough: one address can be two machines, behind two proxies or in two network namespaces.
@@ -46,7 +42,7 @@ pub(crate) fn socket_path(config: &str) -> Option<PathBuf> {
     }
     let network = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
     let digest = Sha256::digest(format!("{}\n{config}", network.display()));
-    Some(socket_dir()?.join(&hex(&digest)[..NAME_DIGITS]))
+    Some(socket_dir()?.join(&hex::encode(digest)[..NAME_DIGITS]))
 }
 
 /// Returns whether a connection listens at a socket.

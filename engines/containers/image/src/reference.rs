@@ -24,8 +24,7 @@ pub(crate) struct Digest(String);
 
 impl Digest {
     pub(crate) fn from_hasher(hasher: Context) -> Self {
-        let hex: String = hasher.finish().as_ref().iter().map(|b| format!("{b:02x}")).collect();
-        Self(format!("sha256:{hex}"))
+        Self(format!("sha256:{}", hex::encode(hasher.finish())))
     }
 
     pub(crate) fn from_data(data: &[u8]) -> Self {

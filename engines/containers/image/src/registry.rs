@@ -414,8 +414,7 @@ fn verify_manifest(expected: &str, data: &[u8]) -> Result<()> {
         _ => return Err(Error::Invalid(format!("unsupported manifest digest `{expected:.200}`"))),
     };
     let hash = ring::digest::digest(algorithm, data);
-    let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    let actual = format!("{name}:{hex}");
+    let actual = format!("{name}:{}", hex::encode(hash));
     let mismatch = || {
         Error::Invalid(format!(
             "manifest digest mismatch: expected {expected:.200}, got {actual}"

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
-use qd_kv_model::{Pair, Space, Ts, hex, unhex};
+use qd_kv_model::{Pair, Space, Ts};
 use qd_os::atomic::{Fsync, StagedFile};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -97,7 +97,7 @@ async fn write(client: &Client, file: &std::fs::File, path: &Path) -> Result<(u6
             for ((key, value), ttl) in page.iter().zip(ttls).filter(|(_, ttl)| ttl.is_some()) {
                 text += &format!(
                     "{}\n",
-                    json!({"raw": raw, "key": hex(key), "value": hex(value), "ttl": ttl})
+                    json!({"raw": raw, "key": hex::encode(key), "value": hex::encode(value), "ttl": ttl})
                 );
                 pairs += 1;
             }
@@ -163,7 +163,7 @@ impl<'p> BackupReader<'p> {
                 Err(self.invalid("the snapshot is corrupt: checksum mismatch"))
             };
         }
-        let bytes = |name: &str| unhex(line[name].as_str()?).ok();
+        let bytes = |name: &str| hex::decode(line[name].as_str()?).ok();
         let pair = bytes("key")
             .zip(bytes("value"))
             .ok_or_else(|| self.invalid("invalid line: expected a key and a value"))?;

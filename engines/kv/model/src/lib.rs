@@ -5,7 +5,7 @@
 
 mod codec;
 mod command;
-mod hex;
+mod hex_input;
 mod key;
 mod log;
 mod mem;
@@ -16,7 +16,7 @@ mod ts;
 
 pub use codec::{CodecError, Reader, Writer};
 pub use command::{Admin, Command, Modify, NewRegion, Payload};
-pub use hex::{hex, unhex};
+pub use hex_input::{HexInputError, parse_hex_input};
 pub use key::{KeyError, decode_bytes, encode_bytes, encoded_len, join_ts, split_ts};
 pub use log::{HardState, LogEntry, LogWrite, RegionLog};
 pub use mem::MemData;

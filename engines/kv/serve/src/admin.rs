@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use qd_kv::{Cluster, Route, ServiceError, StartError};
-use qd_kv_model::{NodeId, RegionId, Role, Space, Ts, hex, unhex};
+use qd_kv_model::{NodeId, RegionId, Role, Space, Ts, parse_hex_input};
 use qd_kv_node::{Outcome, Refusal};
 use qd_kv_wire::rest::{RestError, fetch};
 use serde::{Deserialize, Serialize};
@@ -165,7 +165,7 @@ where
 }
 
 fn stored(key: &str, raw: bool) -> Result<Vec<u8>, String> {
-    Ok(if raw { Space::Raw } else { Space::Txn }.stored(&unhex(key)?))
+    Ok(if raw { Space::Raw } else { Space::Txn }.stored(&parse_hex_input(key).map_err(|error| error.to_string())?))
 }
 
 impl Frontend {
@@ -309,7 +309,10 @@ impl Frontend {
                     },
                 );
             }
-            AdminCommand::Mvcc { ref key } => return self.mvcc(&unhex(key).map_err(ServiceError::Bad)?).await,
+            AdminCommand::Mvcc { ref key } => {
+                let key = parse_hex_input(key).map_err(|error| ServiceError::Bad(error.to_string()))?;
+                return self.mvcc(&key).await;
+            }
             AdminCommand::Check { .. } => return self.check(region).await,
             _ => return Err(ServiceError::Bad("the command does not apply to a region".to_owned())),
         };
@@ -349,7 +352,10 @@ impl Frontend {
             .versions(key, Ts::MAX, MAX_LISTED_VERSIONS, false)
             .await?;
         let lines = versions.iter().map(|v| {
-            let (kind, value) = (format!("{:?}", v.kind).to_lowercase(), v.value.as_deref().map(hex));
+            let (kind, value) = (
+                format!("{:?}", v.kind).to_lowercase(),
+                v.value.as_deref().map(hex::encode),
+            );
             format!(
                 "{}\n",
                 json!({"commit_ts": v.commit.0, "start_ts": v.start.0, "kind": kind, "value": value})

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_kv::{Placement, ROOT, Route};
-use qd_kv_model::{NodeId, Space, Ts, hex};
+use qd_kv_model::{NodeId, Space, Ts};
 use qd_kv_wire::{Messages, Routes, meta, pd};
 use tonic::{Status, Streaming};
 
@@ -365,7 +365,7 @@ impl Frontend {
             let space = Space::from_route(&key);
             let key = Space::Txn.user_key(&key).unwrap_or(key);
             let order = AdminCommand::Split {
-                key: hex(&key),
+                key: hex::encode(&key),
                 raw: space == Space::Raw,
             };
             self.execute(order, Scope::Cluster)

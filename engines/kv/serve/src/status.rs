@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use qd_kv::{Cluster, MemberState};
-use qd_kv_model::{NodeId, PeerId, RegionId, Role, hex};
+use qd_kv_model::{NodeId, PeerId, RegionId, Role};
 use qd_kv_node::RegionView;
 use qd_kv_wire::{SlowCall, rest::fetch};
 use serde::{Deserialize, Serialize};
@@ -193,8 +193,8 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
         });
         RegionStatus {
             region: r.region.id,
-            start: hex(&r.region.start),
-            end: hex(&r.region.end),
+            start: hex::encode(&r.region.start),
+            end: hex::encode(&r.region.end),
             conf_ver: r.region.epoch.conf_ver,
             version: r.region.epoch.version,
             leader: r.leader.map(|l| l.node),

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use qd_kv::WatchEvent;
-use qd_kv_model::{Space, Ts, hex, unhex};
+use qd_kv_model::{Space, Ts, parse_hex_input};
 use serde_json::{Value, json};
 use tonic::body::Body;
 
@@ -15,7 +15,9 @@ use crate::Frontend;
 
 fn line(event: &WatchEvent) -> Value {
     match event {
-        WatchEvent::Change(c) => json!({"key": hex(&c.key), "value": c.value.as_ref().map(|v| hex(v)), "at": c.at.0}),
+        WatchEvent::Change(c) => {
+            json!({"key": hex::encode(&c.key), "value": c.value.as_ref().map(hex::encode), "at": c.at.0})
+        }
         WatchEvent::Resolved(ts) => json!({"resolved": ts.0}),
         WatchEvent::Missed => json!({"missed": true}),
     }
@@ -28,8 +30,8 @@ pub(crate) fn open(front: &Frontend, query: &str) -> Result<Body, String> {
         match part.split_once('=') {
             Some(("raw", "1")) => space = Space::Raw,
             Some(("raw", _)) => {}
-            Some(("start", v)) => start = unhex(v)?,
-            Some(("end", v)) => end = unhex(v)?,
+            Some(("start", v)) => start = parse_hex_input(v).map_err(|error| error.to_string())?,
+            Some(("end", v)) => end = parse_hex_input(v).map_err(|error| error.to_string())?,
             Some(("since", v)) => since = Ts(v.parse().map_err(|_| format!("invalid timestamp {v:?}"))?),
             _ => return Err(format!("unknown query parameter {part:?}")),
         }

@@ -34,19 +34,19 @@ pub struct Conflict {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
     /// Another transaction has locked the key.
-    #[error("key {} is locked by transaction {}", hex(&.0.key), .0.lock.start_ts)]
+    #[error("key {} is locked by transaction {}", short_hex(&.0.key), .0.lock.start_ts)]
     Locked(Box<KeyLock>),
     /// A write conflict.
-    #[error("write conflict between transactions {} and {} on key {}", .0.start_ts, .0.other_start_ts, hex(&.0.key))]
+    #[error("write conflict between transactions {} and {} on key {}", .0.start_ts, .0.other_start_ts, short_hex(&.0.key))]
     Conflict(Box<Conflict>),
     /// The key must not exist, but does.
-    #[error("key {} already exists", hex(key))]
+    #[error("key {} already exists", short_hex(key))]
     Exists {
         /// The key.
         key: Vec<u8>,
     },
     /// A pessimistic transaction's lock is missing.
-    #[error("transaction {start_ts} has no pessimistic lock on key {}", hex(key))]
+    #[error("transaction {start_ts} has no pessimistic lock on key {}", short_hex(key))]
     PessimisticLockMissing {
         /// The transaction's start timestamp.
         start_ts: Ts,
@@ -54,7 +54,7 @@ pub enum TxnError {
         key: Vec<u8>,
     },
     /// A pessimistic lock was requested on a key that the transaction has already prewritten.
-    #[error("transaction {start_ts} has already prewritten key {}", hex(key))]
+    #[error("transaction {start_ts} has already prewritten key {}", short_hex(key))]
     AlreadyPrewritten {
         /// The transaction's start timestamp.
         start_ts: Ts,
@@ -62,7 +62,7 @@ pub enum TxnError {
         key: Vec<u8>,
     },
     /// A commit or heartbeat found no lock. It was rolled back or never written.
-    #[error("transaction {start_ts} has no lock on key {}", hex(key))]
+    #[error("transaction {start_ts} has no lock on key {}", short_hex(key))]
     LockMissing {
         /// The transaction's start timestamp.
         start_ts: Ts,
@@ -70,7 +70,7 @@ pub enum TxnError {
         key: Vec<u8>,
     },
     /// The transaction was not found, and the caller did not request a rollback.
-    #[error("transaction {start_ts} not found at key {}", hex(key))]
+    #[error("transaction {start_ts} not found at key {}", short_hex(key))]
     Unknown {
         /// The transaction's start timestamp.
         start_ts: Ts,
@@ -80,7 +80,7 @@ pub enum TxnError {
     /// The commit timestamp is too low, because the key was read at a later one.
     #[error(
         "transaction {start_ts} cannot commit at {commit_ts}: key {} needs {min_commit_ts} or later",
-        hex(key)
+        short_hex(key)
     )]
     CommitTooEarly {
         /// The transaction's start timestamp.
@@ -101,10 +101,10 @@ pub enum TxnError {
         commit_ts: Ts,
     },
     /// The lock's primary is another key.
-    #[error("the primary of transaction {} is {}, not {}", .0.lock.start_ts, hex(&.0.lock.primary), hex(&.0.key))]
+    #[error("the primary of transaction {} is {}, not {}", .0.lock.start_ts, short_hex(&.0.lock.primary), short_hex(&.0.key))]
     NotPrimary(Box<KeyLock>),
     /// A client's assertion failed.
-    #[error("assertion of transaction {start_ts} failed: key {} {}", hex(key), if *.exists { "exists" } else { "does not exist" })]
+    #[error("assertion of transaction {start_ts} failed: key {} {}", short_hex(key), if *.exists { "exists" } else { "does not exist" })]
     Assertion {
         /// The transaction's start timestamp.
         start_ts: Ts,
@@ -123,7 +123,7 @@ pub enum TxnError {
     #[error("damaged data: {0}")]
     Key(#[from] KeyError),
     /// A commit record refers to a missing value.
-    #[error("damaged data: the value of key {} at {start_ts} is missing", hex(key))]
+    #[error("damaged data: the value of key {} at {start_ts} is missing", short_hex(key))]
     ValueMissing {
         /// The key.
         key: Vec<u8>,
@@ -133,12 +133,11 @@ pub enum TxnError {
 }
 
 /// Formats the first 32 bytes of a key as hex.
-fn hex(key: &[u8]) -> String {
-    let mut s: String = key.iter().take(32).map(|b| format!("{b:02x}")).collect();
-    if key.len() > 32 {
-        s.push('…');
+fn short_hex(key: &[u8]) -> String {
+    match key.split_at_checked(32) {
+        Some((start, [_, ..])) => format!("{}…", hex::encode(start)),
+        _ => hex::encode(key),
     }
-    s
 }
 
 impl TxnError {

@@ -81,10 +81,9 @@ struct StoredLetter {
 
 impl StoredLetter {
     fn into_letter(self) -> Option<DeadLetter> {
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         let event = match self.event {
             Some(text) => text.into_bytes(),
-            None => self.bytes?.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?,
+            None => hex::decode(self.bytes?).ok()?,
         };
         Some(DeadLetter {
             reason: self.reason,
@@ -223,9 +222,7 @@ impl DeadLetters {
                 time: time.clone(),
                 component: self.0.id.to_string(),
                 reason: letter.reason.clone(),
-                bytes: event
-                    .is_none()
-                    .then(|| letter.event.iter().map(|b| format!("{b:02x}")).collect()),
+                bytes: event.is_none().then(|| hex::encode(&letter.event)),
                 event,
                 unencoded: letter.is_unencoded,
                 destination: letter.destination.clone(),

@@ -214,10 +214,6 @@ async fn export(mut spans: mpsc::Receiver<Span>, mut target: Option<Target>, ser
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 fn any(value: &Value) -> Value {
     match value {
         Value::Bool(b) => json!({ "boolValue": b }),
@@ -239,8 +235,8 @@ fn message(service: &str, spans: &[Span]) -> Value {
             .map(|(key, value)| json!({ "key": key, "value": any(value) }))
             .collect();
         let mut object = json!({
-            "traceId": hex(&span.context.trace),
-            "spanId": hex(&span.context.span),
+            "traceId": hex::encode(span.context.trace),
+            "spanId": hex::encode(span.context.span),
             "name": span.name,
             // SERVER.
             "kind": 2,
@@ -250,7 +246,7 @@ fn message(service: &str, spans: &[Span]) -> Value {
             "status": if span.failed { json!({ "code": 2 }) } else { json!({}) },
         });
         if let (Some(parent), Some(fields)) = (span.parent, object.as_object_mut()) {
-            fields.insert("parentSpanId".to_owned(), Value::from(hex(&parent)));
+            fields.insert("parentSpanId".to_owned(), Value::from(hex::encode(parent)));
         }
         if let (Some(state), Some(fields)) = (&span.context.state, object.as_object_mut()) {
             fields.insert("traceState".to_owned(), Value::from(state.as_str()));

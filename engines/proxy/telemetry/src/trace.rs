@@ -18,21 +18,11 @@ pub struct TraceContext {
     pub state: Option<String>,
 }
 
-/// Lower-case hex digits as bytes; `None` for anything else.
-fn hex<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
-    let digit = |b: u8| match b {
-        b'0'..=b'9' => Some(b - b'0'),
-        b'a'..=b'f' => Some(b - b'a' + 10),
-        _ => None,
-    };
-    if text.len() != N * 2 {
-        return None;
-    }
+/// Decodes a field of `traceparent`, in which upper-case digits are invalid.
+fn decode_field<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
-    for (byte, [high, low]) in bytes.iter_mut().zip(text.as_chunks().0) {
-        *byte = digit(*high)? << 4 | digit(*low)?;
-    }
-    Some(bytes)
+    hex::decode_to_slice(text, &mut bytes).ok()?;
+    (!text.iter().any(u8::is_ascii_uppercase)).then_some(bytes)
 }
 
 impl TraceContext {
@@ -41,10 +31,10 @@ impl TraceContext {
     pub fn parse(parent: &[u8], state: Option<&[u8]>) -> Option<TraceContext> {
         let parent = parent.trim_ascii();
         let mut parts = parent.splitn(5, |b| *b == b'-');
-        let version: [u8; 1] = hex(parts.next()?)?;
-        let trace: [u8; 16] = hex(parts.next()?)?;
-        let span: [u8; 8] = hex(parts.next()?)?;
-        let flags: [u8; 1] = hex(parts.next()?)?;
+        let version: [u8; 1] = decode_field(parts.next()?)?;
+        let trace: [u8; 16] = decode_field(parts.next()?)?;
+        let span: [u8; 8] = decode_field(parts.next()?)?;
+        let flags: [u8; 1] = decode_field(parts.next()?)?;
         // Version 0 has no more fields, later ones may, and 255 is invalid.
         let more = parts.next().is_some();
         if version == [0xff] || version == [0] && more || trace == [0; 16] || span == [0; 8] {

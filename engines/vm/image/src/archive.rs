@@ -123,11 +123,7 @@ impl RootArchive {
 }
 
 fn hash(bytes: &[u8]) -> String {
-    Sha256::digest(bytes)
-        .iter()
-        .take(16)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&Sha256::digest(bytes)[..16])
 }
 
 fn cache_error(dir: &Path) -> impl Fn(io::Error) -> Error {

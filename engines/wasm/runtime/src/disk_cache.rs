@@ -38,7 +38,7 @@ impl<'a> DiskEntry<'a> {
     pub(crate) fn new(dir: &'a Path, engine: &Engine, source_hash: &[u8]) -> Self {
         let mut hasher = DefaultHasher::new();
         engine.precompile_compatibility_hash().hash(&mut hasher);
-        let source = String::from_iter(source_hash.iter().map(|byte| format!("{byte:02x}")));
+        let source = hex::encode(source_hash);
         Self {
             dir,
             name: format!("v1-{source}-{:016x}{SUFFIX}", hasher.finish()),

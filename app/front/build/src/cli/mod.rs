@@ -226,7 +226,7 @@ fn dry_run(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
 fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Failure> {
     let session = cli.session_name().unwrap_or_default();
     let hash = Sha256::digest(format!("{session:?} {root}"));
-    let prefix = String::from_iter(hash.iter().take(6).map(|byte| format!("{byte:02x}")));
+    let prefix = hex::encode(&hash[..6]);
     let failed = |error| Failure::failed(format!("cannot build in a pane: {error}; --headless builds here"));
     // Half of a narrow terminal has no room for the reasons.
     let size = rustix::termios::tcgetwinsize(std::io::stdout());

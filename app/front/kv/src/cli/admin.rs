@@ -8,7 +8,7 @@ use qd_command::{
 };
 use qd_core::Timestamp;
 use qd_kv_client::{Client, ClientError};
-use qd_kv_model::{Space, Ts, hex, unhex};
+use qd_kv_model::{Space, Ts};
 use qd_kv_serve::{AdminCommand, Status};
 use qd_kv_wire::rest::{RestError, fetch};
 use serde_json::{Value, json};
@@ -105,9 +105,9 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     let kind = KeyspaceArgs { raw: false, hex: a.hex };
     let (key, filter) = (kind.read(&a.key)?, a.only.within(&a.time)?);
     let mut rows = Vec::new();
-    for line in request(&a.at, "/order", Some(&AdminCommand::Mvcc { key: hex(&key) }))?.lines() {
+    for line in request(&a.at, "/order", Some(&AdminCommand::Mvcc { key: hex::encode(&key) }))?.lines() {
         let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
-        let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
+        let value = v["value"].as_str().and_then(|digits| hex::decode(digits).ok());
         let value = value.map(|value| crate::secrets::redact_value(&key, value));
         kind.set(&mut v, "value", value.as_deref());
         let cells = vec![
@@ -138,7 +138,7 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
 
 /// Formats a hex-encoded storage key as its client wrote it, with `raw:` before a raw key.
 fn key(digits: &str) -> String {
-    let Ok(stored) = unhex(digits) else {
+    let Ok(stored) = hex::decode(digits) else {
         return digits.to_owned();
     };
     if stored.is_empty() {
@@ -148,7 +148,7 @@ fn key(digits: &str) -> String {
         if k.iter().all(u8::is_ascii_graphic) {
             String::from_utf8_lossy(&k).into_owned()
         } else {
-            format!("0x{}", hex(&k))
+            format!("0x{}", hex::encode(&k))
         }
     };
     match (Space::Txn.user_key(&stored), Space::Raw.user_key(&stored)) {
@@ -244,7 +244,7 @@ pub(super) fn regions(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
         let Some(region) = r.region else { continue };
         let leader = r.leader.map(|l| l.store_id);
         let nodes: Vec<u64> = region.peers.iter().map(|p| p.store_id).collect();
-        let (start, end) = (hex(&region.start_key), hex(&region.end_key));
+        let (start, end) = (hex::encode(&region.start_key), hex::encode(&region.end_key));
         let json = json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes});
         let cells = vec![
             region.id.to_string(),
@@ -262,7 +262,7 @@ pub(super) fn regions(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
 
 pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
     for key in &a.keys {
-        let (key, raw) = (hex(&a.kind.read(key)?), a.kind.raw);
+        let (key, raw) = (hex::encode(a.kind.read(key)?), a.kind.raw);
         run_command(&a.at, &AdminCommand::Split { key, raw })?;
     }
     Ok(())

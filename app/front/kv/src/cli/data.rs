@@ -15,7 +15,7 @@ use qd_core::{
     parse_duration,
 };
 use qd_kv_etcd::Step;
-use qd_kv_model::{Space, hex, unhex};
+use qd_kv_model::{Space, parse_hex_input};
 use qd_kv_view::{Entry, prefix_end};
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ impl KeyspaceArgs {
 
     pub(super) fn read(&self, text: &str) -> Result<Vec<u8>, Failure> {
         if self.hex {
-            unhex(text).map_err(Failure::usage)
+            parse_hex_input(text).map_err(Failure::usage)
         } else {
             Ok(text.as_bytes().to_vec())
         }
@@ -76,7 +76,7 @@ impl KeyspaceArgs {
 
     fn print_bytes(&self, bytes: &[u8]) {
         if self.hex {
-            print_data(&hex(bytes));
+            print_data(&hex::encode(bytes));
         } else {
             print_data(bytes);
         }
@@ -94,7 +94,7 @@ impl KeyspaceArgs {
 
     fn text(&self, bytes: &[u8]) -> String {
         if self.hex {
-            hex(bytes)
+            hex::encode(bytes)
         } else {
             String::from_utf8_lossy(bytes).into_owned()
         }

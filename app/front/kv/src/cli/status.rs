@@ -292,7 +292,7 @@ pub(super) fn usage(a: &UsageArgs) -> Result<(), Failure> {
     let (total, largest) = (usage.total(), usage.largest());
     let rows = largest.iter().map(|sum| {
         let name = if a.kind.hex {
-            qd_kv_model::hex(&sum.prefix)
+            hex::encode(&sum.prefix)
         } else {
             key_text(&sum.prefix)
         };

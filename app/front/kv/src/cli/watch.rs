@@ -7,7 +7,7 @@ use qd_command::{
     rows::StreamFilter,
 };
 use qd_core::Timestamp;
-use qd_kv_model::{Ts, hex, unhex};
+use qd_kv_model::Ts;
 use qd_kv_view::prefix_end;
 use qd_kv_wire::rest;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ fn print_change(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Opt
 
 fn handle_event(a: &WatchArgs, filter: &mut StreamFilter, line: &[u8]) -> Result<(), Failure> {
     let line: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
-    let bytes = |name: &str| unhex(line[name].as_str()?).ok();
+    let bytes = |name: &str| hex::decode(line[name].as_str()?).ok();
     match (line["error"].as_str(), bytes("key")) {
         (Some(why), _) => return Err(Failure::failed(why)),
         (_, Some(key)) => {
@@ -90,8 +90,8 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
         let path = format!(
             "/watch?raw={}&start={}&end={}&since={}",
             u8::from(a.kind.raw),
-            hex(&prefix),
-            hex(&prefix_end(&prefix)),
+            hex::encode(&prefix),
+            hex::encode(prefix_end(&prefix)),
             since.map_or(0, |ts| ts.max(1))
         );
         let mut body = try_endpoints(&a.store.at, async |channel| rest::open(channel, &path, None).await).await?;

@@ -110,10 +110,10 @@ impl Store {
         for port in config.ports.iter_mut().filter(|port| port.host.port() == 0) {
             port.host = port.probe()?;
         }
-        let mut random = [0; 32];
+        let mut random = [0_u8; 32];
         let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut random));
         read.context("read /dev/urandom")?;
-        let id = String::from_iter(random.map(|byte| format!("{byte:02x}")));
+        let id = hex::encode(random);
         let mut target = None;
         if let Network::Container(key) = &mut config.network {
             *key = target.insert(self.inspect(key)?).id.clone();

@@ -40,12 +40,7 @@ pub(crate) struct MockDaemon {
 
 /// Returns the inspection of a running container whose ID is derived from its name.
 pub(crate) fn container(name: &str) -> Value {
-    let id: String = name
-        .bytes()
-        .cycle()
-        .take(32)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let id = hex::encode(Vec::from_iter(name.bytes().cycle().take(32)));
     json!({
         "Id": id, "Name": format!("/{name}"), "Image": "sha256:1", "RestartCount": 0, "Created": "2026-01-31T12:00:00Z",
         "State": {"Status": "running", "ExitCode": 0, "StartedAt": "2026-01-31T12:00:01Z", "FinishedAt": "0001-01-01T00:00:00Z"},

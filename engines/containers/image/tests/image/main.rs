@@ -38,8 +38,7 @@ fn layer(entries: &[&str]) -> Vec<u8> {
 
 fn digest(data: &[u8]) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, data);
-    let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hex}")
+    format!("sha256:{}", hex::encode(hash))
 }
 
 /// Returns the path and type of each entry, in the notation of [`layer`].

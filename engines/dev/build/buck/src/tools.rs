@@ -60,10 +60,7 @@ pub(crate) fn fingerprint(path: &Path) -> String {
 }
 
 fn hash(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes).as_ref()[..16]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&digest(&SHA256, bytes).as_ref()[..16])
 }
 
 /// Returns whether the user installed a program: it is in an absolute directory of `PATH`, outside the project.

@@ -62,10 +62,5 @@ pub(crate) fn git_blob(from: &mut dyn Read, size: u64) -> io::Result<String> {
         from,
         &mut io::sink(),
     )?;
-    Ok(hex(context.finish().as_ref()))
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    Ok(hex::encode(context.finish()))
 }

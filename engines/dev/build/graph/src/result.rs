@@ -13,7 +13,7 @@ pub struct Digest(pub [u8; 32]);
 
 impl fmt::Display for Digest {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(&crate::hash::hex(&self.0))
+        formatter.pad(&hex::encode(self.0))
     }
 }
 

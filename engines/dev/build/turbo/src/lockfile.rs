@@ -96,8 +96,7 @@ impl Lockfile {
                 .into_iter()
                 .for_each(&mut add);
         }
-        let digest = context.finish();
-        Some(digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+        Some(hex::encode(context.finish()))
     }
 }
 

@@ -14,11 +14,7 @@ use crate::fixture::{complete_state, export, frames, recorder, sample, series, s
 const FORMAT_1: &str = include_str!("format1.hex");
 
 fn golden_frames() -> Vec<Vec<u8>> {
-    let bytes = |line: &str| {
-        let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).unwrap();
-        (0..line.len()).step_by(2).map(byte).collect()
-    };
-    FORMAT_1.lines().map(bytes).collect()
+    FORMAT_1.lines().map(|line| hex::decode(line).unwrap()).collect()
 }
 
 fn two_states(suffix: &str) -> [Arc<HostState>; 2] {

@@ -6,7 +6,7 @@ use qd_core::{Clock, Overflow};
 use qd_kv::{Change as Changed, Cluster, ServiceError, WatchEvent, WriteResult};
 use qd_kv_client::{Client, backup};
 use qd_kv_model::{
-    Admin, Cf, Command as LogCommand, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts, hex,
+    Admin, Cf, Command as LogCommand, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts,
 };
 use qd_kv_node::Refusal;
 use qd_kv_txn::WriteKind;
@@ -54,7 +54,7 @@ fn text(key: &[u8]) -> String {
     if !key.is_empty() && key.iter().all(|b| b.is_ascii_graphic() || *b == b' ') {
         String::from_utf8_lossy(key).into_owned()
     } else {
-        format!("0x{}", hex(key))
+        format!("0x{}", hex::encode(key))
     }
 }
 
@@ -250,9 +250,12 @@ impl CommandHandler {
             },
             Action::Split { key, .. } => match key.strip_prefix(b"raw:") {
                 // The pane shows raw region boundaries with this prefix.
-                Some(k) => AdminCommand::Split { key: hex(k), raw: true },
+                Some(k) => AdminCommand::Split {
+                    key: hex::encode(k),
+                    raw: true,
+                },
                 None => AdminCommand::Split {
-                    key: hex(&key),
+                    key: hex::encode(&key),
                     raw: false,
                 },
             },

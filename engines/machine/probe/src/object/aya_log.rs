@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use qd_core::Severity;
 
-use super::bytes::{float_text, hex, little_endian, sign_extend};
+use super::bytes::{float_text, little_endian, sign_extend};
 
 /// The buffer that the records are written to.
 pub(super) const LOG_MAP: &str = "AYA_LOGS";
@@ -152,7 +152,7 @@ fn message(arguments: &[(u8, &[u8])], kind_of: fn(u8) -> Option<ArgumentKind>) -
 
 fn format_argument(kind: ArgumentKind, hint: Hint, value: &[u8]) -> Option<String> {
     use ArgumentKind::{Address, Bytes, Float, Segments, Signed, Text, Unsigned};
-    let mac = || (value.len() == 6).then(|| Vec::from_iter(value.chunks(1).map(hex)).join(":"));
+    let mac = || (value.len() == 6).then(|| Vec::from_iter(value.chunks(1).map(hex::encode)).join(":"));
     Some(match (kind, hint) {
         (Text, _) => String::from_utf8_lossy(value).into_owned(),
         (Signed, Hint::Default) => sign_extend(little_endian(value)?, value.len() * 8).to_string(),
@@ -167,8 +167,8 @@ fn format_argument(kind: ArgumentKind, hint: Hint, value: &[u8]) -> Option<Strin
             Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?).to_string(),
         },
         (Segments, Hint::Ip) => Ipv6Addr::from(bytemuck::try_pod_read_unaligned::<[u16; 8]>(value).ok()?).to_string(),
-        (Bytes | Address, Hint::LowerHex) => hex(value),
-        (Bytes | Address, Hint::UpperHex) => hex(value).to_uppercase(),
+        (Bytes | Address, Hint::LowerHex) => hex::encode(value),
+        (Bytes | Address, Hint::UpperHex) => hex::encode_upper(value),
         (Bytes, Hint::LowerMac) => mac()?,
         (Bytes, Hint::UpperMac) => mac()?.to_uppercase(),
         _ => return None,

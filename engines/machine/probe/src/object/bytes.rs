@@ -1,9 +1,4 @@
-//! Numbers and hex from the bytes of a little-endian object.
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
+//! Numbers from the bytes of a little-endian object.
 
 /// Reads a number of 1 to 16 bytes.
 pub(super) fn little_endian(bytes: &[u8]) -> Option<u128> {

@@ -8,7 +8,6 @@ use super::{
     Assignment, KIND, ObjectFile,
     aya_log::{self, LOG_MAP, SCRATCH_MAP},
     btf::{TypeId, TypeTable},
-    bytes::hex,
     declared::{MapTypes, TypeError, find_type},
     value,
 };
@@ -142,7 +141,7 @@ impl Decoder {
 }
 
 fn short_hex(bytes: &[u8]) -> String {
-    hex(&bytes[..bytes.len().min(MAX_HEX_BYTES)])
+    hex::encode(&bytes[..bytes.len().min(MAX_HEX_BYTES)])
 }
 
 fn raw_fields(map: &str, data: Option<&[u8]>, cpu: Option<u32>) -> Vec<(&'static str, Value)> {
@@ -210,7 +209,7 @@ mod tests {
         log[0] = log.len() as u8;
         let json = crate::to_json(&Decoder::new(&object(), &[]).unwrap().event(LOG_MAP, &log, None));
         assert_eq!([&json["event"], &json["text"]], ["ring", "sent"]);
-        assert_eq!(json["data"], hex(&log));
+        assert_eq!(json["data"], hex::encode(&log));
         assert_eq!(json["length"], log.len());
     }
 

@@ -4,7 +4,7 @@ use qd_probe_loader::c_string;
 
 use super::{
     btf::{MAX_DEPTH, Member, TypeId, TypeKind, TypeTable},
-    bytes::{float_text, hex, little_endian, sign_extend},
+    bytes::{float_text, little_endian, sign_extend},
 };
 
 /// The length from which further members and elements are left out.
@@ -174,7 +174,7 @@ fn byte_array(bytes: &[u8], is_char: bool) -> String {
         (format!("{:?}", &text[..end]), end < text.len())
     } else {
         let end = bytes.len().min(MAX_TEXT_BYTES / 2);
-        (format!("0x{}", hex(&bytes[..end])), end < bytes.len())
+        (format!("0x{}", hex::encode(&bytes[..end])), end < bytes.len())
     };
     if is_cut { shown + "\u{2026}" } else { shown }
 }

@@ -37,8 +37,7 @@ fn every_object_was_built_from_the_current_sources() {
         }
         for (recorded, file) in files {
             let hash = Sha256::digest(fs::read(Path::new(ROOT).join(file)).unwrap());
-            let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-            assert_eq!(hash, recorded, "{file} has changed: {advice}");
+            assert_eq!(hex::encode(hash), recorded, "{file} has changed: {advice}");
         }
     }
 }

@@ -202,7 +202,7 @@ impl Mmds {
         let mut inner = self.inner.lock();
         let mut raw = [0; 24];
         (inner.random)(&mut raw);
-        let token: String = raw.iter().map(|b| format!("{b:02x}")).collect();
+        let token = hex::encode(raw);
         inner.tokens.retain(|_, end| *end > now);
         if inner.tokens.len() >= MAX_TOKENS
             && let Some(first) = inner.tokens.iter().min_by_key(|t| t.1).map(|t| t.0.clone())

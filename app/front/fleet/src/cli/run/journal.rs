@@ -51,7 +51,7 @@ fn file_name(command: &str, input: Option<&RunInput>, inventories: &[PathBuf]) -
         }
         _ => {}
     }
-    Ok(digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(digest.finalize()))
 }
 
 fn remove_expired(directory: &Path, history: &ClockHistory) -> io::Result<()> {

@@ -203,7 +203,7 @@ pub(super) fn verify_snapshot(a: &SnapshotFileArgs) -> Result<(), Failure> {
     let name = a.file.display();
     let checksum = qd_kv_etcd::verify_snapshot(&a.file)
         .map_err(|error| Failure::failed(format!("invalid snapshot {name}: {error}")))?;
-    let (checksum, bytes) = (qd_kv_model::hex(&checksum), a.file.metadata()?.len());
+    let (checksum, bytes) = (hex::encode(checksum), a.file.metadata()?.len());
     if a.json {
         qd_command::output::print_json(&json!({"bytes": bytes, "sha256": checksum}));
     } else {

@@ -17,7 +17,7 @@ use qd_core::{
     Schema,
     filter::{FieldType, TextSearch},
 };
-use qd_kv_model::{hex, unhex};
+use qd_kv_model::parse_hex_input;
 use qd_kv_redis::{
     Content, Coverage, Entry, Error, KeyChange, MAX_VALUE_BYTES, Scan, ScanDetail, Usage, prefix_pattern,
 };
@@ -44,14 +44,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 impl KeyArgs {
     fn decode(&self, text: &str) -> Result<Vec<u8>, Failure> {
         if self.hex {
-            unhex(text).map_err(Failure::usage)
+            parse_hex_input(text).map_err(Failure::usage)
         } else {
             Ok(text.into())
         }
     }
 
     fn encode(&self, bytes: &[u8]) -> Vec<u8> {
-        if self.hex { hex(bytes).into() } else { bytes.into() }
+        if self.hex {
+            hex::encode(bytes).into()
+        } else {
+            bytes.into()
+        }
     }
 
     /// Returns the value to write, from the argument or else from standard input.
@@ -160,8 +164,8 @@ impl Invocation<'_> {
             Err(Failure::usage(format!(
                 "two keys are listed as `{}`: use --hex with {} for the binary one, or with {}",
                 key_text(&literal),
-                hex(&binary),
-                hex(&literal)
+                hex::encode(&binary),
+                hex::encode(&literal)
             )))
         }
     }

@@ -140,7 +140,7 @@ impl ElfFile {
 fn debug_file(file: &RegularFile, process: &Path) -> Option<RegularFile> {
     let id = read_elf_build_id(&file.path()).ok()??;
     let (first, rest) = id.split_first()?;
-    let rest: String = rest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let rest = hex::encode(rest);
     let path = PathBuf::from(format!("/usr/lib/debug/.build-id/{first:02x}/{rest}.debug"));
     RegularFile::open_in_root(process, &path).or_else(|| RegularFile::open(&path))
 }

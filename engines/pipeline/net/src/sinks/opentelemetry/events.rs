@@ -104,12 +104,11 @@ impl Fields {
     }
 
     fn id(&mut self, name: &str, len: usize) -> Vec<u8> {
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         self.take(name, |value| {
             let digits = value
                 .as_bytes()
                 .filter(|digits| digits.len() == 2 * len || digits.is_empty())?;
-            digits.chunks(2).map(byte).collect()
+            hex::decode(digits).ok()
         })
     }
 

@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
 use qd_pipeline_model::{LogEvent, LogSchema, Value};
 use vrl::{owned_value_path, path::OwnedValuePath};
 
-use super::value::{any, attributes, hex, time};
+use super::value::{any, attributes, time};
 
 pub(super) fn events(all: Vec<ResourceLogs>, schema: &LogSchema) -> Vec<LogEvent> {
     let now = Utc::now();
@@ -46,10 +46,13 @@ pub(super) fn events(all: Vec<ResourceLogs>, schema: &LogSchema) -> Vec<LogEvent
                     set(&owned_value_path!("attributes"), attributes(record.attributes));
                 }
                 if !record.trace_id.is_empty() {
-                    set(&owned_value_path!("trace_id"), hex(&record.trace_id));
+                    set(
+                        &owned_value_path!("trace_id"),
+                        Value::from(hex::encode(&record.trace_id)),
+                    );
                 }
                 if !record.span_id.is_empty() {
-                    set(&owned_value_path!("span_id"), hex(&record.span_id));
+                    set(&owned_value_path!("span_id"), Value::from(hex::encode(&record.span_id)));
                 }
                 if !record.severity_text.is_empty() {
                     set(&owned_value_path!("severity_text"), Value::from(record.severity_text));

@@ -9,7 +9,7 @@ use qd_pipeline_model::{LogEvent, Value};
 
 use super::{
     logs::filled,
-    value::{attributes, hex, time},
+    value::{attributes, time},
 };
 
 fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
@@ -43,10 +43,10 @@ fn span(s: Span) -> Value {
         ])
     });
     let mut value = object([
-        ("trace_id", hex(&s.trace_id)),
-        ("span_id", hex(&s.span_id)),
+        ("trace_id", Value::from(hex::encode(&s.trace_id))),
+        ("span_id", Value::from(hex::encode(&s.span_id))),
         ("trace_state", Value::from(s.trace_state)),
-        ("parent_span_id", hex(&s.parent_span_id)),
+        ("parent_span_id", Value::from(hex::encode(&s.parent_span_id))),
         ("name", Value::from(s.name)),
         ("kind", Value::Integer(s.kind.into())),
         ("start_time_unix_nano", time(s.start_time_unix_nano)),
@@ -87,8 +87,8 @@ fn event(e: Event) -> Value {
 
 fn link(l: Link) -> Value {
     object([
-        ("trace_id", hex(&l.trace_id)),
-        ("span_id", hex(&l.span_id)),
+        ("trace_id", Value::from(hex::encode(&l.trace_id))),
+        ("span_id", Value::from(hex::encode(&l.span_id))),
         ("trace_state", Value::from(l.trace_state)),
         ("attributes", attributes(l.attributes)),
         (

@@ -1,7 +1,5 @@
 //! OTLP's values as the pipeline's.
 
-use std::fmt::Write;
-
 use chrono::DateTime;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use qd_pipeline_model::Value;
@@ -42,15 +40,6 @@ fn list(list: Vec<KeyValue>, depth: usize) -> Value {
             .map(|kv| (kv.key.into(), nested(kv.value, depth)))
             .collect(),
     )
-}
-
-/// Ids in lower-case hexadecimal digits.
-pub(super) fn hex(id: &[u8]) -> Value {
-    let mut text = String::with_capacity(id.len() * 2);
-    for b in id {
-        let _never_fails = write!(text, "{b:02x}");
-    }
-    Value::from(text)
 }
 
 /// Nanoseconds since the epoch as a time.

@@ -229,7 +229,7 @@ impl Fields<'_> {
     pub(super) fn hex(&self, name: &'static str) -> Result<Vec<u8>, ValueError> {
         let found = self.find(name, |value, path| {
             let bytes = match value {
-                Value::String(s) => unhex(s),
+                Value::String(s) => hex::decode(s).ok(),
                 _ => None,
             };
             bytes.map_or_else(|| path.mismatch("pairs of hexadecimal digits", value), Ok)
@@ -247,15 +247,4 @@ impl Fields<'_> {
             bytes.map_or_else(|| path.mismatch("base64", value), Ok)
         })
     }
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |b: u8| char::from(b).to_digit(16).and_then(|d| u8::try_from(d).ok());
-    let pairs = text.as_bytes().chunks(2);
-    pairs
-        .map(|pair| match pair {
-            [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-            _ => None,
-        })
-        .collect()
 }
