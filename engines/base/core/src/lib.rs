@@ -12,6 +12,7 @@ pub mod follow;
 pub mod fuzz;
 pub mod inlet;
 pub mod input_priority;
+pub mod kube_quantity;
 pub mod pages;
 pub mod publish;
 pub mod record;

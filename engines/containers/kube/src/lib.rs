@@ -44,7 +44,6 @@ pub use findings::{Finding, FindingTracker, Findings, ObjectName, RULES, fetch_f
 pub use get::{Listing, Manifest, Manifests, Selection, fetch_manifests, fetch_selection, fetch_usage, has_type};
 pub use helm::HELM_RELEASES;
 pub use oneshot::RolloutState;
-pub use quantity::parse_quantity;
 pub use recovery::{Recovery, RecoveryOutcome, RecoveryWatch};
 pub use rollout::Revision;
 pub use row::{Row, RowFields, RowHealth};

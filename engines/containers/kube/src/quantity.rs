@@ -1,24 +1,11 @@
 //! CPU and memory quantities, and the requests and limits of pods.
 
+use qd_core::kube_quantity::parse_quantity;
 use serde::{Deserialize, Deserializer};
 
 use crate::table::nullable;
 
 const MEBIBYTE: f64 = 1_048_576.0;
-
-/// Parses a quantity such as `250m`, `1.5Gi` or `1e3` into cores or bytes.
-pub fn parse_quantity(text: &str) -> Option<f64> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let power = |letters: &str, letter: &str| letters.find(letter).filter(|_| letter.len() == 1).map(|at| at as i32);
-    let factor = match &text[number.len()..] {
-        "" => 1.0,
-        suffix => match suffix.strip_suffix('i') {
-            Some(letter) => 1024_f64.powi(power("KMGTPE", letter)? + 1),
-            None => 1000_f64.powi(power("num kMGTPE", suffix)? - 3),
-        },
-    };
-    Some(number.parse::<f64>().ok()? * factor).filter(|value| value.is_finite() && *value >= 0.0)
-}
 
 /// Formats cores as millicores. Like `kubectl top`, it rounds up.
 pub(crate) fn format_cpu(cores: f64) -> String {

@@ -1,11 +1,10 @@
 //! The rows of a table, and their fields for filters.
 
-use qd_core::{Bytes, Fields, Timestamp, ValueRef};
+use qd_core::{Bytes, Fields, Timestamp, ValueRef, kube_quantity::parse_quantity};
 
 use crate::{
     Column, ColumnType, ObjectName,
     age::{format_age, parse_age},
-    quantity::parse_quantity,
     table::parse_ratio,
 };
 

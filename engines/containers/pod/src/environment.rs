@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use indexmap::IndexMap;
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, ObjectFieldSelector, Pod, ResourceFieldSelector};
+use qd_core::kube_quantity::parse_millis;
 use qd_image::RunConfig;
 
 use crate::{ResourceError, pod::PodRun, quantity, resources::DataRef};
@@ -163,7 +164,7 @@ pub(crate) fn downward(
         container.ok_or_else(|| ResourceError(format!("container \"{name}\" of resourceFieldRef not found")))?;
     let (kind, resource) = selector.resource.split_once('.').unwrap_or_default();
     let limit = quantity::limit(container, resource);
-    let request = || quantity::millis(container.resources.as_ref()?.requests.as_ref()?.get(resource)?);
+    let request = || parse_millis(&container.resources.as_ref()?.requests.as_ref()?.get(resource)?.0);
     let millis = match (kind, resource) {
         ("requests", _) => request().or(limit).unwrap_or(0),
         (_, "memory") => limit.unwrap_or(u128::from(config.default_memory_limit) * 1000),
@@ -173,7 +174,7 @@ pub(crate) fn downward(
     let divisor = selector
         .divisor
         .as_ref()
-        .and_then(quantity::millis)
+        .and_then(|divisor| parse_millis(&divisor.0))
         .filter(|divisor| *divisor > 0);
     Ok(millis.div_ceil(divisor.unwrap_or(1000)).to_string().into_bytes())
 }

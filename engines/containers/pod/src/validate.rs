@@ -5,13 +5,11 @@ use std::{
     path::{Component, Path},
 };
 
-use k8s_openapi::{
-    api::core::v1::{Pod, PodSpec},
-    apimachinery::pkg::api::resource::Quantity,
-};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use qd_core::kube_quantity::parse_millis;
 use serde_json::Value;
 
-use crate::{RunnerConfig, environment, mounts, quantity};
+use crate::{RunnerConfig, environment, mounts};
 
 const MAX_CONTAINERS: usize = 64;
 
@@ -179,10 +177,9 @@ impl Checker<'_> {
                 (is_dns_name(text), "lower-case letters, digits and `-`")
             }
             ("env", "name") | ("envFrom", "prefix") => (!text.contains(['=', '\0']), "a name without `=`"),
-            ("limits" | "requests", _) | ("emptyDir", "sizeLimit") | ("resourceFieldRef", "divisor") => (
-                quantity::millis(&Quantity(text.to_owned())).is_some(),
-                "a quantity such as 64Mi or 500m",
-            ),
+            ("limits" | "requests", _) | ("emptyDir", "sizeLimit") | ("resourceFieldRef", "divisor") => {
+                (parse_millis(text).is_some(), "a quantity such as 64Mi or 500m")
+            }
             ("items" | "serviceAccountToken", "path") | ("volumeMounts", "subPath" | "subPathExpr") => {
                 (is_contained(text), "a relative path without `..`")
             }

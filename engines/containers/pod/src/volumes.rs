@@ -9,7 +9,7 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, ServiceAccountTokenProjection, Volume};
-use qd_core::{Bytes, Timestamp};
+use qd_core::{Bytes, Timestamp, kube_quantity::parse_millis};
 use qd_os::atomic::{self, Fsync};
 
 use crate::{
@@ -231,7 +231,7 @@ fn walk(dir: &Path) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
 pub(crate) async fn wait_for_overflow(pod: &PodRun) -> String {
     let object = pod.object();
     let limit = |volume: &Volume| {
-        let limit = quantity::millis(volume.empty_dir.as_ref()?.size_limit.as_ref()?).filter(|limit| *limit > 0)?;
+        let limit = parse_millis(&volume.empty_dir.as_ref()?.size_limit.as_ref()?.0).filter(|limit| *limit > 0)?;
         Some((volume.name.clone(), quantity::units(limit)))
     };
     let limits = Vec::from_iter(

@@ -3,7 +3,8 @@
 use std::{cmp::Ordering, collections::HashMap};
 
 use qd_command::{Failure, ResultExt, output};
-use qd_kube::{Description, Manifest, Operation, Reply, Selection, format_age, parse_quantity, to_yaml};
+use qd_core::kube_quantity::parse_quantity;
+use qd_kube::{Description, Manifest, Operation, Reply, Selection, format_age, to_yaml};
 use qd_os::text::escape_line;
 use serde_json::{Value, json};
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use qd_core::kube_quantity::parse_quantity;
 use serde_json::Value;
 
 use super::{
@@ -14,10 +15,7 @@ use super::{
     references::values_at,
     text::{between, brief, last_clause, list, missing_name, sentence},
 };
-use crate::{
-    discovery::{array, text},
-    quantity::parse_quantity,
-};
+use crate::discovery::{array, text};
 
 /// The variant of the refusals by a webhook that does not respond.
 const UNREACHABLE: &str = "unreachable";

@@ -1,5 +1,7 @@
 //! Claims without a volume, or whose volume does not grow.
 
+use qd_core::kube_quantity::parse_quantity;
+
 use super::{
     ObjectName,
     advice::Command,
@@ -7,7 +9,6 @@ use super::{
     model::{CLAIM, Object},
     text::{between, last_clause, missing_name, sentence},
 };
-use crate::quantity::parse_quantity;
 
 pub(super) fn check(analysis: &mut Analysis<'_>) {
     for (name, claim) in analysis.cluster.all(CLAIM) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use qd_core::{Severity, Timestamp};
+use qd_core::{Severity, Timestamp, kube_quantity::parse_quantity};
 use qd_diagnosis::{Lifecycle, OutageKind, Purpose, RunResult, RunState, text};
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
 
@@ -17,7 +17,7 @@ use super::{
     probes::ProbeFailure,
     text::{between, brief, contains_any, last_clause, plain, plural, sentence, without_cut_line},
 };
-use crate::{format_age, parse_quantity};
+use crate::format_age;
 
 /// A container that ran for this long before it exited is not in a loop. The kubelet resets its back-off then.
 const STABLE_RUN: Duration = Duration::from_secs(600);

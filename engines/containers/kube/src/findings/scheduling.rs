@@ -1,6 +1,6 @@
 //! Pods without a node.
 
-use qd_core::Severity;
+use qd_core::{Severity, kube_quantity::parse_quantity};
 use serde_json::Value;
 
 use super::{
@@ -12,10 +12,7 @@ use super::{
     rules::Trait,
     text::{last_clause, list, missing_name, sentence},
 };
-use crate::{
-    discovery::{array, text},
-    quantity::parse_quantity,
-};
+use crate::discovery::{array, text};
 
 /// The taints that mirror a node's conditions and its cordon.
 const STATE_TAINTS: &str = "node.kubernetes.io/";

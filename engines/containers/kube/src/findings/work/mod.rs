@@ -15,7 +15,7 @@ mod stale;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use qd_catalog::Tag;
-use qd_core::{HumanDuration, Severity, Timestamp};
+use qd_core::{HumanDuration, Severity, Timestamp, kube_quantity::parse_quantity};
 use qd_diagnosis::{Detail, Quote, Text, text};
 use qd_host_model::evidence::ErrorClass;
 use qd_kube_client::Client;
@@ -30,7 +30,6 @@ use super::{
     model::{Pod, TextMap},
     text::{brief, list},
 };
-use crate::parse_quantity;
 pub(crate) use calls::repeats;
 pub(crate) use changes::RecentChange;
 use harm::{Harm, Symptom};

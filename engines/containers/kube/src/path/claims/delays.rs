@@ -1,13 +1,13 @@
 //! The hop that takes the time of a slow request, and what could make it slow.
 
 use qd_catalog::{ProgramKind, Role};
+use qd_core::kube_quantity::parse_quantity;
 use qd_diagnosis::{Strength, Symptom, text};
 use serde_json::Value;
 
 use super::{Scene, Suspect};
 use crate::{
     discovery::{array, text},
-    parse_quantity,
     path::{hops::Hop, lines::requests_during, reader::name_of},
 };
 
