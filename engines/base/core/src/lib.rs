@@ -7,6 +7,7 @@
 mod blocking_poll;
 pub mod clock;
 pub mod crash_loop;
+pub mod cron;
 pub mod filter;
 pub mod follow;
 pub mod fuzz;

@@ -6,7 +6,6 @@
 mod assets;
 mod bundle;
 mod compatibility;
-mod cron;
 mod deploy;
 mod dotenv;
 mod durable;

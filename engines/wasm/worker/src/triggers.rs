@@ -7,6 +7,7 @@ use std::{
 
 use futures::future::{BoxFuture, ready};
 use jiff::{Timestamp, tz::TimeZone};
+use qd_core::cron::{Dialect, Schedule};
 use qd_tree::{Node, Spanned};
 use qd_worker_model::{
     Body, Console, Event, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response,
@@ -15,7 +16,6 @@ use url::Url;
 
 use crate::{
     Settings,
-    cron::Schedule,
     wrangler::{Config, Warnings, is_empty},
 };
 
@@ -69,7 +69,7 @@ impl Config {
             return;
         };
         for Spanned { value: cron, span } in crons {
-            match Schedule::parse(&cron) {
+            match Schedule::parse(&cron, Dialect::Cloudflare) {
                 Ok(_) if self.crons.iter().any(|trigger| trigger.cron == cron) => {}
                 Ok(schedule) => self.crons.push(Trigger { cron, schedule }),
                 Err(error) => errors.push((span, format!("invalid cron trigger `{cron}`: {error}"))),

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use qd_core::{Severity, Timestamp};
+use qd_core::{
+    Severity, Timestamp,
+    cron::{Dialect, Schedule},
+};
 use qd_diagnosis::text;
 
 use super::{
@@ -11,7 +14,7 @@ use super::{
     advice::Command,
     causes::{Analysis, Cause, RECENT, WAIT_GRACE},
     collect::Cluster,
-    cron::Schedule,
+    cron::has_runs,
     model::{Condition, Object, Pod},
     text::{contains_any, last_clause, list, sentence},
     workloads,
@@ -174,7 +177,8 @@ fn is_overdue(cron_job: &Object, last: Timestamp, now: Timestamp) -> Option<bool
         .ok()?;
     let convert = |time: Timestamp| jiff::Timestamp::from_nanosecond(time.0.into()).ok();
     let (start, end) = (convert(last)?, convert(now.before(WAIT_GRACE))?);
-    Some(Schedule::parse(&cron_job.spec.schedule)?.has_runs(MIN_MISSED_RUNS, start, end, zone))
+    let schedule = Schedule::parse(&cron_job.spec.schedule, Dialect::Kubernetes).ok()?;
+    Some(has_runs(&schedule, MIN_MISSED_RUNS, start, end, zone))
 }
 
 fn check_schedule(analysis: &mut Analysis<'_>, name: &ObjectName, cron_job: &Object) {
