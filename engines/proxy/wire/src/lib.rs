@@ -2,6 +2,7 @@
 //!
 //! This crate parses and writes messages ([`head`], [`body`]), handles hop-by-hop and forwarding headers ([`rules`]),
 //! and inspects a connection's first bytes ([`detect`], [`hello`], [`preamble`]). Sizes are bounded by [`Limits`].
+//! Of HTTP/2 it has the header compression ([`hpack`]).
 
 pub mod authority;
 pub mod body;
@@ -9,6 +10,7 @@ pub mod detect;
 pub mod fields;
 pub mod head;
 pub mod hello;
+pub mod hpack;
 pub mod preamble;
 pub mod rules;
 mod status;

@@ -86,7 +86,7 @@ impl Http2Decoder {
             has_grpc: false,
             readers: [(); 2].map(|()| FrameReader {
                 framer: Framer::default(),
-                hpack: HpackDecoder::new(),
+                hpack: HpackDecoder::default(),
                 block: None,
                 alignment,
                 has_gap: false,

@@ -6,7 +6,6 @@
 
 mod frame;
 mod hpack;
-mod huffman;
 mod receive;
 mod request;
 mod session;

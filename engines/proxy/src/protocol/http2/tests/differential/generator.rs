@@ -3,7 +3,7 @@
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::*;
-use crate::protocol::http2::huffman;
+use qd_proxy_wire::hpack::huffman;
 
 pub(super) struct Generator {
     pub(super) rng: Xoshiro256PlusPlus,

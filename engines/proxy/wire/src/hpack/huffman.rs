@@ -112,7 +112,8 @@ pub(super) fn encoded_length(text: &[u8]) -> usize {
     lengths.sum::<usize>().div_ceil(8)
 }
 
-pub(super) fn encode(text: &[u8], out: &mut Vec<u8>) {
+/// Appends the coded text, padded to a whole byte.
+pub fn encode(text: &[u8], out: &mut Vec<u8>) {
     let (mut bits, mut count) = (0u64, 0u8);
     for byte in text {
         let (code, length) = CODES[usize::from(*byte)];
