@@ -10,6 +10,7 @@ pub mod input;
 pub mod lock;
 pub mod memory;
 pub mod mounts;
+pub mod netlink;
 pub mod path;
 mod peer;
 pub mod private;

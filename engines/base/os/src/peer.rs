@@ -12,19 +12,17 @@ use std::{
     sync::OnceLock,
 };
 
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use rustix::net::{self, AddressFamily};
+
+use crate::netlink::{NetlinkSocket, bytes_at, u32_at};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const LOOPBACK_INTERFACE: u32 = 1;
-/// The size of `nlmsghdr` plus `inet_diag_req_v2`.
-const REQUEST_SIZE: u32 = 72;
-/// Offsets in a response, which is an `nlmsghdr` followed by an `inet_diag_msg`.
-const TYPE_OFFSET: usize = 4;
-const REMOTE_PORT_OFFSET: usize = 22;
-const UID_OFFSET: usize = 80;
-const INODE_OFFSET: usize = 84;
+/// Offsets in an `inet_diag_msg`.
+const REMOTE_PORT_OFFSET: usize = 6;
+const UID_OFFSET: usize = 64;
+const INODE_OFFSET: usize = 68;
 
 #[derive(Debug, PartialEq, Eq)]
 struct SocketOwner {
@@ -107,13 +105,9 @@ fn query_sock_diag(local: SocketAddr, remote: SocketAddr) -> Option<SocketOwner>
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),
         IpAddr::V6(ip) => ip.octets(),
     };
-    let (sequence_and_pid, all_states, no_cookie) = ([0; 8], [0xff; 4], [0xff; 8]);
+    let (all_states, no_cookie) = ([0xff; 4], [0xff; 8]);
     let request = [
-        &REQUEST_SIZE.to_ne_bytes()[..],
-        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
-        &NLM_F_REQUEST.to_ne_bytes(),
-        &sequence_and_pid,
-        &[u8::try_from(family.as_raw()).ok()?, IPPROTO_TCP, 0, 0],
+        &[u8::try_from(family.as_raw()).ok()?, IPPROTO_TCP, 0, 0][..],
         &all_states,
         &local.port().to_be_bytes(),
         &remote.port().to_be_bytes(),
@@ -122,25 +116,13 @@ fn query_sock_diag(local: SocketAddr, remote: SocketAddr) -> Option<SocketOwner>
         &LOOPBACK_INTERFACE.to_ne_bytes(),
         &no_cookie,
     ];
-    let protocol = Some(net::netlink::SOCK_DIAG);
-    let netlink = net::socket_with(
-        AddressFamily::NETLINK,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        protocol,
-    )
-    .ok()?;
-    // The kernel queues its response before `send` returns.
-    net::send(&netlink, &request.concat(), SendFlags::empty()).ok()?;
-    let mut buffer = [0; 512];
-    let (length, _) = net::recv(&netlink, &mut buffer, RecvFlags::DONTWAIT).ok()?;
-    let at = |offset: usize| buffer.get(offset..length);
+    let socket = NetlinkSocket::open(Some(net::netlink::SOCK_DIAG)).ok()?;
+    let response = socket.request_one(SOCK_DIAG_BY_FAMILY, 0, &request.concat()).ok()??;
     // Without an exact match the kernel returns a listener on that port, whose remote port is 0.
-    let is_match = at(TYPE_OFFSET)?.starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes())
-        && at(REMOTE_PORT_OFFSET)?.starts_with(&remote.port().to_be_bytes());
+    let is_match = u16::from_be_bytes(bytes_at(&response, REMOTE_PORT_OFFSET)?) == remote.port();
     is_match.then_some(SocketOwner {
-        uid: u32::from_ne_bytes(*at(UID_OFFSET)?.first_chunk()?),
-        inode: u32::from_ne_bytes(*at(INODE_OFFSET)?.first_chunk()?),
+        uid: u32_at(&response, UID_OFFSET)?,
+        inode: u32_at(&response, INODE_OFFSET)?,
     })
 }
 

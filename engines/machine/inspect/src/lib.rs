@@ -11,7 +11,6 @@ pub mod fields;
 pub mod files;
 pub mod kernel;
 pub mod mounts;
-mod netlink;
 mod process;
 mod root;
 pub mod routing;

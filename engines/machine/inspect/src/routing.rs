@@ -3,9 +3,8 @@
 use std::{net::IpAddr, ops::ControlFlow, time::Duration};
 
 use ipnet::IpNet;
+use qd_os::netlink::{NetlinkSocket, RequestError, attribute, u16_at, u32_at};
 use rustix::io::Errno;
-
-use crate::netlink::{NetlinkSocket, RequestError, attribute, u16_at, u32_at};
 
 /// A router may have a million routes, of which a diagnosis needs the first few.
 const MAX_MESSAGES: usize = 20_000;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use qd_host_model::{Protocol, Socket};
+use qd_os::netlink::{attribute, bytes_at, u32_at};
 
 use super::{
     diag::{
@@ -11,7 +12,6 @@ use super::{
     },
     state_from_code,
 };
-use crate::netlink::{attribute, bytes_at, u32_at};
 
 /// `ESTABLISHED`, `SYN_SENT`, `CLOSE_WAIT` and `LISTEN`.
 const STATES: u32 = 1 << 1 | 1 << 2 | 1 << 8 | 1 << 10;

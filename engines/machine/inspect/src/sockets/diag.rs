@@ -6,13 +6,13 @@ use std::{
 };
 
 use qd_host_model::{Protocol, Socket, SocketState};
+use qd_os::netlink::{NetlinkSocket, attribute, bytes_at, u32_at};
 use rustix::{
     io::{Errno, Result},
     net::netlink,
 };
 
 use super::{SocketFilter, state_from_code};
-use crate::netlink::{NetlinkSocket, attribute, bytes_at, u32_at};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 

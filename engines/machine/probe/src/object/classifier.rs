@@ -7,13 +7,9 @@ use aya::programs::{
     tc::{NlOptions, TcAttach, qdisc_add_clsact},
 };
 use aya_obj::generated::TC_H_CLSACT;
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use qd_os::netlink::{NetlinkSocket, RequestError, attribute};
 
 use crate::probes::xdp::Interface;
-
-/// The size of `nlmsghdr` and `tcmsg`.
-const MESSAGE_BYTES: usize = 36;
-const ATTRIBUTE_HEADER_BYTES: usize = 4;
 
 /// The time for which a classifier stays attached.
 pub(super) enum Lifetime {
@@ -58,17 +54,11 @@ pub(super) fn attach(
 }
 
 fn has_clsact(interface: &Interface) -> io::Result<bool> {
-    let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ECHO) as u16;
-    let mut request = [0; MESSAGE_BYTES];
-    request[..4].copy_from_slice(&(MESSAGE_BYTES as u32).to_ne_bytes());
-    request[4..6].copy_from_slice(&libc::RTM_GETQDISC.to_ne_bytes());
-    request[6..8].copy_from_slice(&flags.to_ne_bytes());
-    request[20..24].copy_from_slice(&interface.index.to_ne_bytes());
-    request[28..32].copy_from_slice(&TC_H_CLSACT.to_ne_bytes());
-    let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
-    net::send(&socket, &request, SendFlags::empty())?;
-    // The kernel responds before `send` returns, and the qdisc's kind is the first attribute.
-    let mut response = [0; 64];
-    net::recv(&socket, &mut response[..], RecvFlags::DONTWAIT)?;
-    Ok(response[MESSAGE_BYTES + ATTRIBUTE_HEADER_BYTES..].starts_with(b"clsact\0"))
+    // A `tcmsg`: the family, the interface, the handle, the parent and an unused field.
+    let request = [0, interface.index, 0, TC_H_CLSACT, 0].map(u32::to_ne_bytes).concat();
+    match NetlinkSocket::open(None)?.request_one(libc::RTM_GETQDISC, libc::NLM_F_ECHO, &request) {
+        Ok(Some(qdisc)) => Ok(attribute(&qdisc, request.len(), libc::TCA_KIND).is_some_and(|kind| kind == b"clsact\0")),
+        Ok(None) | Err(RequestError::Refused(_)) => Ok(false),
+        Err(RequestError::Transport(error)) => Err(error.into()),
+    }
 }

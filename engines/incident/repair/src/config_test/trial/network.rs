@@ -15,10 +15,13 @@ use qd_inspect::{
     routing,
     sockets::{SocketFilter, read_table},
 };
-use qd_os::process::{self, Field, Stat};
+use qd_os::{
+    netlink::{NetlinkSocket, RequestError},
+    process::{self, Field, Stat},
+};
 use rustix::{
     io::Errno,
-    net::{self, AddressFamily, SendFlags, SocketType, sockopt},
+    net::{self, AddressFamily, SocketType, sockopt},
 };
 use serde::{Deserialize, Serialize};
 
@@ -44,18 +47,11 @@ pub(super) fn sockets(filter: SocketFilter) -> Vec<Socket> {
 
 /// Sends a request to the kernel's routing. The kernel has carried it out when this returns, or has ignored it.
 fn send_request(kind: u16, payload: &[u8]) -> io::Result<()> {
-    let length = (size_of::<libc::nlmsghdr>() + payload.len()) as u32;
-    let flags = (libc::NLM_F_REQUEST | libc::NLM_F_CREATE) as u16;
-    let request = [
-        &length.to_ne_bytes()[..],
-        &kind.to_ne_bytes(),
-        &flags.to_ne_bytes(),
-        &[0; 8],
-        payload,
-    ];
-    let socket = net::socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
-    net::send(socket, &request.concat(), SendFlags::empty())?;
-    Ok(())
+    match NetlinkSocket::open(None)?.request_one(kind, libc::NLM_F_CREATE | libc::NLM_F_ACK, payload) {
+        // The kernel refuses an address that the interface has already, such as 127.0.0.1.
+        Ok(_) | Err(RequestError::Refused(_)) => Ok(()),
+        Err(RequestError::Transport(error)) => Err(error.into()),
+    }
 }
 
 /// Does what `ip link set lo up` does. The payload is an `ifinfomsg`.

@@ -17,7 +17,7 @@ const ATTRIBUTE_TYPE_MASK: u16 = 0x3fff;
 
 /// The failure of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestError {
+pub enum RequestError {
     /// The socket failed, or the response was invalid.
     Transport(Errno),
     /// The kernel responded with an error.
@@ -39,14 +39,14 @@ impl From<RequestError> for Errno {
 
 /// A socket in the network namespace of the thread that opened it. Drop it after an error or an unfinished response.
 #[derive(Debug)]
-pub(crate) struct NetlinkSocket {
+pub struct NetlinkSocket {
     socket: OwnedFd,
     buffer: Vec<u8>,
 }
 
 impl NetlinkSocket {
     /// Opens a socket of a netlink family (default: `NETLINK_ROUTE`).
-    pub(crate) fn open(family: Option<Protocol>) -> Result<Self, Errno> {
+    pub fn open(family: Option<Protocol>) -> Result<Self, Errno> {
         let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, family)?;
         sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(RECEIVE_TIMEOUT))?;
         Ok(Self {
@@ -56,7 +56,7 @@ impl NetlinkSocket {
     }
 
     /// Sends a request, and visits each payload of the response. Only `NLM_F_DUMP` or `NLM_F_ACK` gives that an end.
-    pub(crate) fn request(
+    pub fn request(
         &mut self,
         kind: u16,
         flags: i32,
@@ -95,22 +95,35 @@ impl NetlinkSocket {
             }
         }
     }
+
+    /// Sends a request, and returns the first payload of the response, or `None` for a bare acknowledgement.
+    pub fn request_one(mut self, kind: u16, flags: i32, payload: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
+        let mut first = None;
+        self.request(kind, flags, payload, &mut |body| {
+            first = Some(body.to_vec());
+            ControlFlow::Break(())
+        })?;
+        Ok(first)
+    }
 }
 
-pub(crate) fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+/// Reads a field of a payload.
+pub fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
     bytes.get(offset..)?.first_chunk().copied()
 }
 
-pub(crate) fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
+/// Reads a field in host byte order.
+pub fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
     bytes_at(bytes, offset).map(u16::from_ne_bytes)
 }
 
-pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+/// Reads a field in host byte order.
+pub fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
     bytes_at(bytes, offset).map(u32::from_ne_bytes)
 }
 
 /// Finds an attribute among those that start at `offset`.
-pub(crate) fn attribute(bytes: &[u8], mut offset: usize, wanted: u16) -> Option<&[u8]> {
+pub fn attribute(bytes: &[u8], mut offset: usize, wanted: u16) -> Option<&[u8]> {
     loop {
         let length = usize::from(u16_at(bytes, offset)?);
         let value = bytes.get(offset + 4..offset + length)?;
