@@ -13,7 +13,8 @@ use std::{
 };
 
 use qd_os::{
-    blocking::{check_responds, is_remote_type, remote_mount},
+    blocking::{check_responds, remote_mount},
+    mount_table,
     process::Stat,
 };
 
@@ -47,14 +48,12 @@ pub(crate) struct Worker<T> {
 
 /// Returns the first network or FUSE mount that does not respond.
 fn find_hung_mount() -> Option<PathBuf> {
-    let mounts = std::fs::read("/proc/self/mounts").ok()?;
-    String::from_utf8_lossy(&mounts).lines().find_map(|line| {
-        let mut fields = line.split(' ').skip(1);
-        let point = PathBuf::from(fields.next()?.replace("\\040", " "));
-        // A check would make the automounter mount it.
-        fields.next().filter(|kind| is_remote_type(kind) && *kind != "autofs")?;
-        check_responds(&point).is_err().then_some(point)
-    })
+    let mounts = mount_table::read().into_iter();
+    // A check would make the automounter mount it.
+    let checked = mounts.filter(|mount| mount.is_remote() && mount.kind != "autofs");
+    checked
+        .map(|mount| mount.point)
+        .find(|point| check_responds(point).is_err())
 }
 
 impl<T: Send + 'static> Worker<T> {

@@ -11,15 +11,13 @@ use std::{
     time::Duration,
 };
 
+use crate::mount_table::{self, MountEntry};
+
 /// The limit on unfinished calls. A blocked thread cannot be cancelled.
 const MAX_CALLS: usize = 64;
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// Added to [`TIMEOUT`] for paths on local file systems, so that a busy machine is not mistaken for a hung mount.
 const LOCAL_GRACE: Duration = Duration::from_secs(2);
-/// Prefixes of the file system types that depend on a server or daemon.
-const REMOTE_TYPES: [&str; 10] = [
-    "9p", "afs", "autofs", "ceph", "cifs", "fuse", "lustre", "nfs", "smb", "virtiofs",
-];
 
 static CALLS: AtomicUsize = AtomicUsize::new(0);
 /// The mount points whose call has timed out, so that each blocks only one thread.
@@ -85,27 +83,15 @@ impl BlockingCall<()> {
 /// Returns the mount point of the network or FUSE file system that contains `path`. Symbolic links are not followed.
 #[must_use]
 pub fn remote_mount(path: &Path) -> Option<PathBuf> {
-    let mounts = std::fs::read("/proc/self/mounts").ok()?;
-    find_remote_mount(&String::from_utf8_lossy(&mounts), &std::path::absolute(path).ok()?)
+    find_remote_mount(&mount_table::read(), &std::path::absolute(path).ok()?)
 }
 
-fn find_remote_mount(mounts: &str, path: &Path) -> Option<PathBuf> {
-    let above = mounts.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(1);
-        let point = PathBuf::from(fields.next()?.replace("\\040", " "));
-        path.starts_with(&point).then_some((point, fields.next()?))
-    });
-    let (point, kind) = above.max_by_key(|(point, _)| point.as_os_str().len())?;
-    is_remote_type(kind).then_some(point)
+fn find_remote_mount(mounts: &[MountEntry], path: &Path) -> Option<PathBuf> {
+    let mount = mount_table::innermost(mounts, |mount| &mount.point, path)?;
+    mount.is_remote().then(|| mount.point.clone())
 }
 
-/// Returns whether a type of file system depends on a server or daemon.
-#[must_use]
-pub fn is_remote_type(kind: &str) -> bool {
-    REMOTE_TYPES.iter().any(|prefix| kind.starts_with(prefix))
-}
-
-fn timed_out() -> io::Error {
+pub(crate) fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "timed out: the file system does not respond")
 }
 
@@ -196,8 +182,11 @@ mod tests {
     #[test]
     fn only_mounts_with_a_server_can_hang() {
         for kind in ["nfs4", "fuse.sshfs", "cifs"] {
-            let mounts =
-                format!("/dev/vda / ext4 rw 0 0\na:/b /a\\040b {kind} rw 0 0\nnone /a\\040b/tmp tmpfs rw 0 0\n");
+            let mounts = mount_table::parse(&format!(
+                "1 0 8:0 / / rw - ext4 /dev/vda rw\n\
+                 2 1 0:50 / /a\\040b rw - {kind} a:/b rw\n\
+                 3 2 0:51 / /a\\040b/tmp rw - tmpfs none rw\n"
+            ));
             let find = |path| find_remote_mount(&mounts, Path::new(path));
             assert_eq!(find("/a b/logs/x"), Some("/a b".into()));
             assert_eq!((find("/a bc"), find("/a b/tmp/x")), (None, None));

@@ -9,6 +9,7 @@ pub mod handover;
 pub mod input;
 pub mod lock;
 pub mod memory;
+pub mod mount_table;
 pub mod mounts;
 pub mod netlink;
 pub mod path;

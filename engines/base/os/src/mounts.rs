@@ -6,16 +6,16 @@
 
 use std::{
     ffi::CString,
-    fs, io,
+    io,
     os::unix::ffi::OsStrExt,
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, set_parent_process_death_signal, waitpid};
 
-use crate::blocking::is_remote_type;
+use crate::mount_table::{self, MountEntry, ProcessRoots};
 
 /// Long enough for an automounter to mount a home directory.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,8 +24,6 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(100);
 const RESULT_LIFETIME: Duration = Duration::from_secs(30);
 /// How long the list of mounts is reused. It has thousands of lines on a host of containers.
 const LIST_LIFETIME: Duration = Duration::from_secs(1);
-/// The kernel's limit on symbolic links in a path.
-const MAX_LINKS: usize = 40;
 
 /// A directory that not even root can create. It stands in for one that hangs, so that every use fails at once.
 pub const NO_DIRECTORY: &str = "/proc/unavailable";
@@ -95,50 +93,22 @@ fn recent_result(mount_point: &Path) -> Option<bool> {
 fn remote_mount_points() -> Vec<PathBuf> {
     let mut cache = lock(&MOUNT_POINTS);
     cache.take_if(|(time, _)| time.elapsed() >= LIST_LIFETIME);
-    let read = || {
-        let table = fs::read("/proc/self/mounts").unwrap_or_default();
-        (Instant::now(), parse_remote_mounts(&String::from_utf8_lossy(&table)))
-    };
+    let read = || (Instant::now(), points_to_check(mount_table::read()));
     cache.get_or_insert_with(read).1.clone()
 }
 
-fn parse_remote_mounts(table: &str) -> Vec<PathBuf> {
-    let parse = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        let (point, kind) = (fields.next()?, fields.next()?);
-        // A root that hangs would not have run this program.
-        (is_remote_type(kind) && point != "/").then(|| PathBuf::from(point.replace("\\040", " ")))
-    };
-    table.lines().filter_map(parse).collect()
+fn points_to_check(mounts: Vec<MountEntry>) -> Vec<PathBuf> {
+    mounts
+        .into_iter()
+        .filter(MountEntry::needs_check)
+        .map(|mount| mount.point)
+        .collect()
 }
 
-/// Follows the links in `path` until it enters one of `mount_points`, without touching that. Returns the innermost
-/// mount point, and the path as far as it is resolved.
+/// Returns the mount point that `path` leads to, and the path as far as it is resolved.
 fn find_remote_mount(path: &Path, mount_points: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
-    if mount_points.is_empty() {
-        return None;
-    }
-    let (mut resolved, mut rest, mut links) = (PathBuf::new(), std::path::absolute(path).ok()?, 0);
-    while links <= MAX_LINKS {
-        let mut components = rest.components();
-        match components.next()? {
-            Component::CurDir => {}
-            Component::ParentDir => _ = resolved.pop(),
-            other => resolved.push(other),
-        }
-        rest = components.as_path().to_owned();
-        if mount_points.contains(&resolved) {
-            let path = resolved.join(rest);
-            let above = mount_points.iter().filter(|point| path.starts_with(point));
-            return Some((above.max_by_key(|point| point.as_os_str().len())?.clone(), path));
-        }
-        if let Ok(target) = fs::read_link(&resolved) {
-            resolved.pop();
-            rest = target.join(rest);
-            links += 1;
-        }
-    }
-    None
+    let (point, resolved) = mount_table::resolve(mount_points, PathBuf::as_path, path, ProcessRoots::Follow)?;
+    Some((point.clone(), resolved))
 }
 
 fn probe(mount_point: PathBuf, path: &Path) -> io::Result<ProbeResult> {
@@ -203,14 +173,19 @@ fn await_exit(child: Pid, timeout: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::{fs, os::unix::fs::symlink};
 
     use super::*;
 
     #[test]
     fn only_mounts_with_a_server_are_listed() {
-        let table = "a / fuse.overlay rw 0 0\nb /srv ext4 rw 0 0\nc /mnt/my\\040files nfs4 rw 0 0\n";
-        assert_eq!(parse_remote_mounts(table), [PathBuf::from("/mnt/my files")]);
+        let table = "1 0 0:1 / / rw - fuse.overlay a rw\n\
+                     2 1 8:0 / /srv rw - ext4 b rw\n\
+                     3 1 0:2 / /mnt/my\\040files rw - nfs4 c rw\n";
+        assert_eq!(
+            points_to_check(mount_table::parse(table)),
+            [PathBuf::from("/mnt/my files")]
+        );
     }
 
     #[test]

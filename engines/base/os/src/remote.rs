@@ -3,23 +3,24 @@
 //! A mount can still hang between the check and the use. The session's thread uses [`crate::blocking`] instead.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Read, Seek},
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
     sync::{Arc, Condvar, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::blocking::{await_file_system, is_remote_type};
+use crate::{
+    blocking::{await_file_system, timed_out},
+    mount_table::{self, MountEntry, ProcessRoots},
+};
 
 /// Generous, because a distant server is slow but usable. Only the first check of a hung mount takes this long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a response is reused, so that a pass over many files of one mount sends one request.
 const RESPONSE_LIFETIME: Duration = Duration::from_millis(200);
-/// The kernel's limit on symbolic links in one path.
-const MAX_LINKS: usize = 40;
 
 static TABLE: Mutex<Option<MountTable>> = Mutex::new(None);
 
@@ -85,10 +86,7 @@ impl RemoteMount {
         let waited = self.0.responded.wait_timeout_while(probe, remaining, is_pending);
         let (mut probe, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if is_pending(&mut probe) {
-            return Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "timed out: the file system does not respond",
-            ));
+            return Err(timed_out());
         }
         Ok(())
     }
@@ -120,7 +118,7 @@ fn remote_mounts() -> Option<Arc<[RemoteMount]>> {
     let mut table = match guard.take() {
         Some(table) => table,
         None => MountTable {
-            mountinfo: File::open("/proc/self/mountinfo").ok()?,
+            mountinfo: File::open(mount_table::MOUNTINFO).ok()?,
             remote: Arc::default(),
         },
     };
@@ -138,66 +136,29 @@ fn has_changed(mountinfo: &File) -> bool {
 
 /// Parses the remote mounts. Those in `known` keep their probes.
 fn parse_mountinfo(text: &str, known: &[RemoteMount]) -> Vec<RemoteMount> {
-    let parse = |line: &str| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mut fields = mount.split(' ');
-        let id = fields.next()?.parse().ok()?;
-        let point = PathBuf::from(fields.nth(3)?.replace("\\040", " "));
-        // Nothing can be skipped to avoid the root directory.
-        if !is_remote_type(file_system) || point == Path::new("/") {
-            return None;
-        }
+    let entries = mount_table::parse(text).into_iter().filter(MountEntry::needs_check);
+    let mounts = entries.map(|MountEntry { id, point, .. }| {
         let same = known.iter().find(|mount| mount.0.id == id && mount.0.point == point);
-        Some(same.cloned().unwrap_or_else(|| {
+        same.cloned().unwrap_or_else(|| {
             RemoteMount(Arc::new(MountState {
                 id,
                 point,
                 probe: Mutex::new(Probe::NotSent),
                 responded: Condvar::new(),
             }))
-        }))
-    };
-    text.lines().filter_map(parse).collect()
+        })
+    });
+    mounts.collect()
 }
 
 fn find_mount(mounts: &[RemoteMount], path: &Path) -> Option<RemoteMount> {
-    if mounts.is_empty() {
-        return None;
-    }
-    let mut remaining = std::path::absolute(path).ok()?;
-    let (mut resolved, mut links) = (PathBuf::new(), 0);
-    loop {
-        let mut components = remaining.components();
-        match components.next()? {
-            Component::ParentDir => _ = resolved.pop(),
-            Component::CurDir => {}
-            name => resolved.push(name),
-        }
-        remaining = components.as_path().to_owned();
-        if mounts.iter().any(|mount| mount.point() == resolved) {
-            // Links on a remote mount cannot be read safely, so the rest of the path is taken as it is.
-            resolved.push(remaining);
-            let above = mounts.iter().filter(|mount| resolved.starts_with(mount.point()));
-            return above.max_by_key(|mount| mount.point().as_os_str().len()).cloned();
-        }
-        // This link reads as `/`, but may lead into another mount namespace.
-        if resolved.starts_with("/proc") && resolved.ends_with("root") {
-            return None;
-        }
-        if let Ok(target) = fs::read_link(&resolved) {
-            links += 1;
-            if links > MAX_LINKS {
-                return None;
-            }
-            resolved.pop();
-            remaining = target.join(remaining);
-        }
-    }
+    let (mount, _) = mount_table::resolve(mounts, RemoteMount::point, path, ProcessRoots::Skip)?;
+    Some(mount.clone())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::{fs, os::unix::fs::symlink};
 
     use super::*;
 

@@ -126,7 +126,7 @@ pub fn modified(info: &fs::Metadata) -> Timestamp {
 /// Returns whether a path is on a network or FUSE mount, where a read can block for ever.
 #[must_use]
 pub fn is_remote(sample: &Sample, path: &str) -> bool {
-    let mut remote = (sample.filesystems.iter()).filter(|mount| qd_os::blocking::is_remote_type(&mount.kind));
+    let mut remote = (sample.filesystems.iter()).filter(|mount| qd_os::mount_table::is_remote_type(&mount.kind));
     // A container's root on FUSE would match every path.
     remote.any(|mount| mount.mount_point != "/" && Path::new(path).starts_with(&mount.mount_point))
 }

@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use qd_os::blocking::{check_responds, is_remote_type};
+use qd_os::{
+    blocking::check_responds,
+    mount_table::{self, MountEntry},
+};
 use rustix::fs::{Mode, OFlags};
 
 use crate::{Disk, FileSystem};
@@ -137,13 +140,10 @@ impl RemoteMounts {
     }
 
     pub(crate) fn responds(&mut self, path: &str) -> bool {
-        let remote = |line: &str| {
-            let mut fields = line.split(' ');
-            let point = fields.nth(1)?;
-            is_remote_type(fields.next()?).then(|| PathBuf::from(point.replace("\\040", " ")))
-        };
-        let load = || Vec::from_iter(read("/proc/self/mounts").unwrap_or_default().lines().filter_map(remote));
-        let points = self.points.get_or_insert_with(load);
+        let points = self.points.get_or_insert_with(|| {
+            let remote = mount_table::read().into_iter().filter(MountEntry::is_remote);
+            remote.map(|mount| mount.point).collect()
+        });
         let Some(point) = points.iter().rfind(|point| Path::new(path).starts_with(point)) else {
             return true;
         };

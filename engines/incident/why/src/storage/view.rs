@@ -66,7 +66,7 @@ fn read_mounts(process: &ProcessDir) -> Vec<Mount> {
 }
 
 fn is_remote(mount: &Mount) -> bool {
-    qd_os::blocking::is_remote_type(&mount.kind)
+    qd_os::mount_table::is_remote_type(&mount.kind)
 }
 
 fn normalize(path: &Path) -> PathBuf {
