@@ -9,19 +9,18 @@ use std::{
 };
 
 use futures::stream;
-use http::uri::PathAndQuery;
 use parking_lot::Mutex;
+use qd_grpc::{ready, streaming, unary};
 use qd_kv_view::NodeId;
 use tokio::time::timeout;
 use tonic::{Request, Status, transport::Channel};
-use tonic_prost::ProstCodec;
 
 use crate::{
     dial::{Address, Dialer},
     metrics,
     probe::STATUS,
     proto::{EmptyRequest, OnlyHeader, WatchCreate, WatchOp, WatchRequest, WatchResponse},
-    rpc::{RpcError, fault, is_connect_error, ready, unverified},
+    rpc::{RpcError, fault, is_connect_error, unverified},
     watch::WATCH,
 };
 
@@ -129,7 +128,7 @@ pub(crate) async fn cluster_id(channel: &Channel) -> Result<Option<u64>, Status>
         Ok(Ok(_)) | Err(_) => None,
     };
     let request = Request::new(EmptyRequest {});
-    match qd_kv_wire::unary::send::<_, OnlyHeader>(ready(channel.clone()).await?, STATUS, request).await {
+    match unary::<_, OnlyHeader>(ready(channel.clone()).await?, STATUS, request).await {
         Ok(status) => Ok(status.header.map(|header| header.cluster_id).filter(|id| *id != 0)),
         // The channel has used its one connection, so the first error has the cause.
         Err(error) if is_connect_error(&error) => Err(watch_error.unwrap_or(error)),
@@ -149,10 +148,8 @@ async fn rejected_watch(channel: &Channel) -> Result<u64, Status> {
             ..WatchCreate::default()
         })),
     };
-    let mut grpc = ready(channel.clone()).await?;
-    let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
     let request = Request::new(stream::iter([request]));
-    let response = grpc.streaming(request, PathAndQuery::from_static(WATCH), codec).await?;
-    let first = response.into_inner().message().await?;
+    let mut responses = streaming::<_, WatchResponse>(ready(channel.clone()).await?, WATCH, request).await?;
+    let first = responses.message().await?;
     Ok(first.and_then(|first| first.header).unwrap_or_default().cluster_id)
 }

@@ -3,12 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::Stream;
-use http::uri::PathAndQuery;
 use prost::Message;
-use qd_kv_wire::unary;
+use qd_grpc::{ready, streaming, unary};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Code, Request, Status, Streaming, client::Grpc, metadata::AsciiMetadataValue, transport::Channel};
-use tonic_prost::ProstCodec;
 
 use crate::{
     dial::CONNECT_ERROR_PREFIX,
@@ -17,7 +15,6 @@ use crate::{
     proto::{AuthenticateRequest, AuthenticateResponse, EmptyRequest},
 };
 
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
 pub(crate) const PERMISSION_DENIED: &str = "permission denied";
 pub(crate) const NO_USER: &str = "user name is empty";
 const NO_LEADER: &str = "the cluster has no leader";
@@ -177,14 +174,14 @@ impl Client {
         B: Message + Default + 'static,
     {
         let Some(link) = &self.link else {
-            return unary::send(self.grpc().await?, path, with_token(message, token)).await;
+            return unary(self.grpc().await?, path, with_token(message, token)).await;
         };
-        match unary::send(self.grpc().await?, path, with_token(message.clone(), token.clone())).await {
+        match unary(self.grpc().await?, path, with_token(message.clone(), token.clone())).await {
             // The checked connection had closed, so nothing was sent.
             Err(error) if is_connect_error(&error) => link.reset(),
             result => return result,
         }
-        unary::send(self.grpc().await?, path, with_token(message, token)).await
+        unary(self.grpc().await?, path, with_token(message, token)).await
     }
 
     /// Returns the token, authenticating first if there is none or it equals `refused`.
@@ -225,7 +222,7 @@ impl Client {
         let checked = self.link.as_ref().and_then(|link| link.current());
         let check = async {
             let grpc = ready(checked.unwrap_or_else(|| self.channel.clone())).await?;
-            unary::send::<_, EmptyRequest>(grpc, "/grpc.health.v1.Health/Check", Request::new(EmptyRequest {})).await
+            unary::<_, EmptyRequest>(grpc, "/grpc.health.v1.Health/Check", Request::new(EmptyRequest {})).await
         };
         matches!(timeout(within, check).await, Ok(Ok(_)))
     }
@@ -307,7 +304,7 @@ impl Client {
             // etcd reports an expired token inside the stream, in some versions as "permission denied". So get a new one.
             let old = self.login.token.lock().await.clone();
             let token = self.token(old.as_ref()).await?;
-            let mut grpc = self.grpc().await?;
+            let grpc = self.grpc().await?;
             let mut request = with_token(messages, token);
             if path == crate::watch::WATCH {
                 // A member that loses its leader then ends the watch instead of stalling it.
@@ -315,23 +312,13 @@ impl Client {
                     .metadata_mut()
                     .insert("hasleader", AsciiMetadataValue::from_static("true"));
             }
-            let path = PathAndQuery::from_static(path);
-            let answer = grpc.streaming(request, path, ProstCodec::<A, B>::default()).await?;
-            Ok::<_, Status>(answer.into_inner())
+            streaming::<A, B>(grpc, path, request).await
         };
         match timeout(RPC_TIMEOUT, work).await {
             Ok(answer) => answer.map_err(|s| fault(&s)),
             Err(_) => Err(RpcError::Lost("request timed out after 5 s".to_owned())),
         }
     }
-}
-
-pub(crate) async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
-    let mut grpc = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-    grpc.ready()
-        .await
-        .map_err(|error| Status::from_error(Box::new(error)))?;
-    Ok(grpc)
 }
 
 fn with_token<T>(message: T, token: Option<AsciiMetadataValue>) -> Request<T> {

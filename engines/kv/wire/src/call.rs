@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
+use qd_grpc::MAX_MESSAGE_BYTES;
 use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{IntoStreamingRequest, Request, Status, Streaming};
-use tonic_prost::ProstCodec;
 
 use crate::{batch, fault, health, kv, pd, peers};
-
-/// Maximum message size in bytes, in both directions.
-pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A request type, with its gRPC path and response type.
 pub trait Call: prost::Message + Default + Send + 'static {
@@ -118,12 +114,12 @@ regional! {
     RawDeleteRangeResponse RawCasResponse RawChecksumResponse SplitRegionResponse
 }
 
+/// Returns a client that also refuses to send a message above the servers' limit.
 async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
-    let mut grpc = Grpc::new(channel.clone())
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    grpc.ready().await.map_err(|e| Status::unavailable(e.to_string()))?;
-    Ok(grpc)
+    match qd_grpc::ready(channel.clone()).await {
+        Ok(client) => Ok(client.max_encoding_message_size(MAX_MESSAGE_BYTES)),
+        Err(status) => Err(Status::unavailable(status.message())),
+    }
 }
 
 /// Makes a unary call. Fails if the request cannot be sent, is rejected or times out.
@@ -131,7 +127,7 @@ pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> 
     let work = async {
         let mut request = Request::new(request);
         request.set_timeout(timeout);
-        crate::unary::send(ready(channel).await?, C::PATH, request).await
+        qd_grpc::unary(ready(channel).await?, C::PATH, request).await
     };
     tokio::time::timeout(timeout, work)
         .await
@@ -143,10 +139,5 @@ pub async fn stream<C: Call>(
     channel: &Channel,
     requests: impl IntoStreamingRequest<Message = C>,
 ) -> Result<Streaming<C::Reply>, Status> {
-    let path = PathAndQuery::from_static(C::PATH);
-    let reply = ready(channel)
-        .await?
-        .streaming(requests.into_streaming_request(), path, ProstCodec::default())
-        .await?;
-    Ok(reply.into_inner())
+    qd_grpc::streaming(ready(channel).await?, C::PATH, requests.into_streaming_request()).await
 }

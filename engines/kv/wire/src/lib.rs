@@ -10,7 +10,6 @@ pub mod dial;
 pub mod metrics;
 pub mod rest;
 pub mod tls;
-pub mod unary;
 
 pub mod batch;
 pub mod fault;
@@ -21,6 +20,7 @@ mod paging;
 pub mod pd;
 pub mod peers;
 mod routes;
+mod unary;
 
 pub use call::{Call, Regional, call, stream};
 pub use paging::PageSize;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
+use qd_grpc::MAX_MESSAGE_BYTES;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::transport::Channel;
 
-use crate::call::MAX_MESSAGE_BYTES;
 use crate::dial::CONNECT_ERROR_PREFIX;
 
 /// An HTTP request failure.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::Stream;
 use http::{Request, Response};
 use parking_lot::Mutex;
+use qd_grpc::MAX_MESSAGE_BYTES;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::Grpc;
@@ -19,7 +20,6 @@ use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::Call;
-use crate::call::MAX_MESSAGE_BYTES;
 use crate::unary::{BoxFuture, Handler};
 
 /// The response stream of a bidirectional call.

@@ -1,5 +1,4 @@
-//! Unary gRPC calls on encoded messages. tonic's client and server are generic over the message types; with plain bytes
-//! they are compiled once instead of once for each method.
+//! The server's side of unary gRPC calls. It passes encoded messages, so tonic's code is compiled once for all methods.
 
 use std::{
     pin::Pin,
@@ -7,99 +6,19 @@ use std::{
     task::{Context, Poll},
 };
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
 use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use prost::Message;
-use tonic::{
-    Request, Response, Status,
-    body::Body,
-    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    codegen::{Service, http::uri::PathAndQuery},
-    transport::Channel,
-};
-
-use crate::call::MAX_MESSAGE_BYTES;
+use qd_grpc::{MAX_MESSAGE_BYTES, RawCodec, decode};
+use tonic::{Request, Response, Status, body::Body, codegen::Service};
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 type Reply = BoxFuture<Result<Response<Vec<u8>>, Status>>;
 
 /// The size of a message's prefix: a compression flag and a big-endian length.
 const PREFIX_BYTES: usize = 5;
-/// tonic allocates two buffers for each call, of 8 KiB by default. They grow to fit the message.
-const INITIAL_BUFFER_BYTES: usize = 256;
-
-/// Passes messages through unchanged.
-struct RawCodec;
-
-impl Codec for RawCodec {
-    type Encode = Vec<u8>;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for RawCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&message);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(INITIAL_BUFFER_BYTES, 32 << 10)
-    }
-}
-
-impl Decoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(INITIAL_BUFFER_BYTES, 32 << 10)
-    }
-}
-
-/// Decodes a message. An invalid one has the status `Internal`, as gRPC specifies.
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
-    M::decode(bytes).map_err(|e| Status::internal(e.to_string()))
-}
-
-/// Sends one request on a client that is ready, and returns the response.
-pub async fn send<A: Message, B: Message + Default>(
-    client: tonic::client::Grpc<Channel>,
-    path: &'static str,
-    request: Request<A>,
-) -> Result<B, Status> {
-    let response = send_bytes(client, path, request.map(|message| message.encode_to_vec()));
-    decode(response.await?)
-}
-
-fn send_bytes(
-    mut client: tonic::client::Grpc<Channel>,
-    path: &'static str,
-    request: Request<Vec<u8>>,
-) -> BoxFuture<Result<Bytes, Status>> {
-    Box::pin(async move {
-        let response = client.unary(request, PathAndQuery::from_static(path), RawCodec).await?;
-        Ok(response.into_inner())
-    })
-}
 
 /// Returns the message in a frame that contains exactly one, uncompressed.
 fn single_message(frame: &Bytes) -> Option<Bytes> {

@@ -1,60 +1,17 @@
-//! Unary gRPC calls on a Unix socket. Messages pass as bytes, so that tonic's generic code is compiled once.
+//! Unary gRPC calls on a Unix socket.
 
 use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use hyper::body::{Buf, Bytes};
-use prost::bytes::BufMut;
-use tonic::{
-    Code, Request, Status,
-    client::Grpc,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    transport::Channel,
-};
+use bytes::Bytes;
+use tonic::{Code, Request, transport::Channel};
 
 use crate::{Endpoint, Error, daemon::explain};
 
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// The status of [`Error::Rejected`] for a call that the server does not have.
 pub(super) const UNIMPLEMENTED: u16 = 501;
-
-struct BytesCodec;
-
-impl Codec for BytesCodec {
-    type Encode = Vec<u8>;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for BytesCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(message.copy_to_bytes(message.remaining())))
-    }
-}
 
 /// A connection that is opened by the first call, and again after it is lost.
 #[derive(Clone)]
@@ -83,13 +40,12 @@ impl Connection {
         let path = path.parse().map_err(Error::protocol)?;
         let responds = crate::daemon::check_socket_responds(&self.socket).await;
         responds.map_err(|error| self.connect_error(error.to_string()))?;
-        let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let call = async {
-            grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-            grpc.unary(Request::new(message), path, BytesCodec).await
+            let client = qd_grpc::ready(self.channel.clone()).await?;
+            qd_grpc::unary_encoded(client, path, Request::new(message)).await
         };
         let status = match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => status,
             Err(_) => return Err(self.connect_error(format!("timed out after {} s", timeout.as_secs()))),
         };
