@@ -1,4 +1,4 @@
-//! The HTTP/1 wire format, without I/O.
+//! The HTTP/1 wire format and HPACK, without I/O.
 //!
 //! This crate parses and writes messages ([`head`], [`body`]), handles hop-by-hop and forwarding headers ([`rules`]),
 //! and inspects a connection's first bytes ([`detect`], [`hello`], [`preamble`]). Sizes are bounded by [`Limits`].

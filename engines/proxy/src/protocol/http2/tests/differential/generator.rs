@@ -1,9 +1,9 @@
 //! Generates a client's fields and frames, with a random choice wherever the protocol has several encodings.
 
+use qd_proxy_wire::hpack::huffman;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::*;
-use qd_proxy_wire::hpack::huffman;
 
 pub(super) struct Generator {
     pub(super) rng: Xoshiro256PlusPlus,
