@@ -7,11 +7,13 @@
 mod blocking_poll;
 pub mod clock;
 pub mod crash_loop;
+pub mod cron;
 pub mod filter;
 pub mod follow;
 pub mod fuzz;
 pub mod inlet;
 pub mod input_priority;
+pub mod kube_quantity;
 pub mod pages;
 pub mod publish;
 pub mod record;
