@@ -1,11 +1,12 @@
 //! Draws a layout at the top left of a canvas that is large enough for all of it.
 
 use qd_kit::{Canvas, Focus, Line, indent, row_at};
+use qd_services::map::{Edge, Graph, Health};
 use qd_tty::{Attrs, Rect};
 use qd_ui::{Glyphs, Role, width};
 
 use crate::{
-    Edge, Graph, Health,
+    health::health_role,
     label::{line_width, to_u16},
     layout::{Layout, Tile},
     tree::Branch,
@@ -132,7 +133,7 @@ impl Drawing<'_> {
                 continue;
             };
             let role = if health.is_problem() {
-                health.role()
+                health_role(health)
             } else {
                 Role::TextDim
             };
@@ -180,7 +181,7 @@ impl Drawing<'_> {
         let (area, tile) = (self.area(index), &self.layout.tiles[index]);
         let health = self.graph.nodes[self.branches[index].node].health;
         let role = match health {
-            _ if health.is_problem() => health.role(),
+            _ if health.is_problem() => health_role(health),
             _ if index == self.selected => Role::PaneFrameFocused,
             _ => Role::PaneFrame,
         };

@@ -1,9 +1,10 @@
 //! The texts of a node.
 
 use qd_kit::{Line, format};
+use qd_services::map::Node;
 use qd_ui::{Role, width};
 
-use crate::Node;
+use crate::health::{health_mark, health_role};
 
 /// The top of a cell stays free, so that the bars do not touch the row above.
 const BARS: [char; 5] = ['\u{2581}', '\u{2582}', '\u{2583}', '\u{2584}', '\u{2585}'];
@@ -21,8 +22,12 @@ pub(crate) fn to_u16(count: usize) -> u16 {
 /// Returns the mark and the name.
 pub(crate) fn title(node: &Node) -> Line {
     let health = node.health;
-    let mark = health.mark().map(|mark| (format!("{mark} "), health.role()));
-    let role = if health.is_problem() { health.role() } else { Role::Text };
+    let mark = health_mark(health).map(|mark| (format!("{mark} "), health_role(health)));
+    let role = if health.is_problem() {
+        health_role(health)
+    } else {
+        Role::Text
+    };
     mark.into_iter().chain([(node.name.clone(), role)]).collect()
 }
 
@@ -90,7 +95,7 @@ pub(crate) fn history(node: &Node) -> Line {
 pub(crate) fn state(node: &Node) -> Line {
     let health = node.health;
     let role = if health.is_problem() {
-        health.role()
+        health_role(health)
     } else {
         Role::TextDim
     };

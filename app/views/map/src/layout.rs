@@ -1,11 +1,11 @@
 //! Gives each branch its texts and its position. A parent is level with its first child, so the top row is one path.
 
 use qd_kit::Line;
+use qd_services::map::{Graph, Health, Node};
 use qd_tty::{Rect, Size};
 use qd_ui::width;
 
 use crate::{
-    Graph, Health, Node,
     label::{self, line_width, to_u16},
     tree::Branch,
 };

@@ -1,9 +1,9 @@
 //! The map of who calls whom. It lays out, draws and selects nodes, and knows neither machines nor clusters.
 //!
-//! A front describes its services as a [`Graph`], and shows it with a [`ServiceMap`] in a custom tab.
+//! A front describes its services as a [`Graph`](qd_services::map::Graph), and shows it with a [`ServiceMap`] in a custom tab.
 
 mod draw;
-mod graph;
+mod health;
 mod label;
 mod layout;
 #[cfg(test)]
@@ -11,6 +11,5 @@ mod tests;
 mod tree;
 mod widget;
 
-pub use graph::{Edge, Graph, Headline, Health, Node};
 pub use label::percent;
 pub use widget::{Direction, ServiceMap};

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use qd_frame::{ColorDepth, Frame};
 use qd_kit::{Canvas, Focus};
+use qd_services::map::{Edge, Graph, Headline, Health, Node};
 use qd_tty::{Rect, Size};
 use qd_ui::{Glyphs, ResolvedTheme, Theme};
 
-use crate::{Direction, Edge, Graph, Headline, Health, Node, ServiceMap, percent};
+use crate::{Direction, ServiceMap, percent};
 
 /// Returns a graph of nodes about which nothing is known.
 fn graph(centre: &str, calls: &[(&str, &str)]) -> Graph {
@@ -103,8 +104,9 @@ fn a_cycle_draws_each_service_once_and_each_call() {
         "a",
         &[("a", "b"), ("b", "c"), ("c", "b"), ("b", "a"), ("a", "a"), ("x", "y")],
     );
+    let originals = crate::tree::grow(&cycle).into_iter().filter(|branch| !branch.is_repeat);
     assert_eq!(
-        Vec::from_iter(cycle.drawn_nodes().iter().map(|node| node.id.as_str())),
+        Vec::from_iter(originals.map(|branch| cycle.nodes[branch.node].id.as_str())),
         ["a", "b", "c"]
     );
     let text = draw(&mut map_of(cycle), 80, 2, &theme(Glyphs::Ascii)).join("\n");

@@ -5,7 +5,7 @@ use std::{
     collections::{HashMap, HashSet},
 };
 
-use crate::{Graph, Health};
+use qd_services::map::{Graph, Health};
 
 /// One appearance of a node on the map.
 #[derive(Debug, Clone, Default)]

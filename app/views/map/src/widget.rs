@@ -2,12 +2,13 @@
 
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, Canvas, Focus, indent, row_at};
+use qd_services::map::{Graph, Node};
 use qd_tty::{Attrs, InputEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::{Role, wrap};
 
 use crate::{
-    Graph, Node,
     draw::{Drawing, MARGIN},
+    health::{health_mark, health_role},
     label::to_u16,
     layout::Layout,
     tree::{self, Branch},
@@ -201,12 +202,12 @@ impl ServiceMap {
         };
         let health = headline.health;
         let mut area = indent(area, MARGIN);
-        if let Some(mark) = health.mark() {
-            area = canvas.text(area, &format!("{mark} "), health.role());
+        if let Some(mark) = health_mark(health) {
+            area = canvas.text(area, &format!("{mark} "), health_role(health));
         }
         let mut style = canvas.theme.on(Role::Text, Role::Background);
         if health.is_problem() {
-            style = canvas.theme.on(health.role(), Role::Background);
+            style = canvas.theme.on(health_role(health), Role::Background);
             style.attrs |= Attrs::BOLD;
         }
         let text = &headline.text;

@@ -7,6 +7,7 @@ pub mod feed;
 pub mod history;
 mod incident;
 mod inspector;
+pub mod map;
 pub mod markdown;
 mod monitor;
 mod record;

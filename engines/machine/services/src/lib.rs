@@ -11,6 +11,7 @@ mod endpoints;
 mod entity;
 mod facts;
 mod finder;
+pub mod map;
 mod names;
 mod secrets;
 mod select;

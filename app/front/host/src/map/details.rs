@@ -2,11 +2,14 @@
 
 use qd_diagnosis::EntityKind;
 use qd_kit::{Line, field, line};
-use qd_map_view::{Edge, Graph, Node};
-use qd_services::Service;
+use qd_services::{
+    Service,
+    map::{Edge, Graph, Node},
+};
 use qd_ui::Role;
+use qd_watch::map::{Input, Profile};
 
-use super::{profile::Profile, scene::Member, tracker::Input};
+use super::presentation::NodeView;
 
 /// Returns the labels and values that describe a service. Unknown ones are left out.
 pub(super) fn fields(service: &Service, profile: &Profile, input: &Input<'_>) -> Vec<(&'static str, String)> {
@@ -34,7 +37,7 @@ pub(super) fn fields(service: &Service, profile: &Profile, input: &Input<'_>) ->
     fields
 }
 
-pub(super) fn lines(node: &Node, member: &Member, graph: &Graph) -> Vec<Line> {
+pub(super) fn lines(node: &Node, member: &NodeView, graph: &Graph) -> Vec<Line> {
     let mut lines = Vec::new();
     if let Some(finding) = &member.finding {
         lines.push(line(format!("\u{2717} {}", finding.summary), Role::TextError));

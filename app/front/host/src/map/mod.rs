@@ -1,18 +1,13 @@
 //! The pane kind `service`: the map of who calls whom around one service. It leads the service's tab.
 //!
-//! For each sample of the session's host engine, a [`Tracker`] builds a [`Scene`] on another thread. The parts that need
-//! files are read by a [`Survey`], less often and on a thread of their own, so that a hung mount does not stop the map.
+//! For each sample of the session's host engine, a [`Tracker`] builds a scene on another thread. The [`Survey`] is
+//! renewed less often and on a thread of its own, so that a hung mount does not stop the map.
 
-mod calls;
-mod containers;
 mod details;
 mod panes;
-mod profile;
-mod scene;
-mod survey;
+mod presentation;
 #[cfg(test)]
 mod tests;
-mod tracker;
 mod verdict;
 mod view;
 
@@ -25,21 +20,27 @@ use std::{
 use qd_core::{Timestamp, Wake};
 use qd_host_model::HostSnapshot;
 use qd_kit::{Field, FieldKind, service::ServiceRef};
-use qd_map_view::{Graph, Headline, Health, ServiceMap};
+use qd_map_view::ServiceMap;
 use qd_mux::PaneSpec;
 use qd_os::blocking::BlockingCall;
 use qd_pane::{
     Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode,
+    choice::test_root,
     companions::{Companions, Role},
     incident::Incident,
     option,
 };
+use qd_services::map::{Graph, Headline, Health};
 use qd_services_view::measured;
+use qd_watch::map::{Input, Survey, Tracker};
+use qd_why::Target;
 
-use crate::pane::source::{HostData, HostSource};
-use scene::{Member, Scene};
-use survey::Survey;
-use tracker::Tracker;
+use crate::{
+    discovery::store_options,
+    files::FileWatch,
+    pane::source::{HostData, HostSource},
+};
+use presentation::{NodeView, SceneView};
 
 pub(crate) const KIND: PaneKind = {
     const DESCRIPTION: &str = "a service's map, with its requests, store, logs and files";
@@ -81,8 +82,8 @@ struct MapView {
     snapshot: Option<Arc<HostSnapshot>>,
     is_stale: bool,
     tracker: Arc<Tracker>,
-    scene: Arc<Scene>,
-    scene_call: Option<BlockingCall<(Arc<Tracker>, Arc<Scene>)>>,
+    scene: Arc<SceneView>,
+    scene_call: Option<BlockingCall<(Arc<Tracker>, Arc<SceneView>)>>,
     survey: Arc<Survey>,
     survey_call: Option<BlockingCall<Arc<Survey>>>,
     surveyed_at: Option<Instant>,
@@ -99,6 +100,11 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         return qd_pane::workload_map::open(context, spec);
     }
     let name = option(spec, "service").ok_or("a service pane needs the option `service`, such as nginx")?;
+    let survey = if test_root().is_some() {
+        Survey::default()
+    } else {
+        Survey::with_container_names()
+    };
     let view = MapView {
         name: name.to_owned(),
         fronts: context.fronts,
@@ -107,10 +113,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         at: None,
         snapshot: None,
         is_stale: false,
-        tracker: Arc::new(Tracker::new(name)),
+        tracker: Arc::new(new_tracker(name)),
         scene: Arc::default(),
         scene_call: None,
-        survey: Arc::default(),
+        survey: Arc::new(survey),
         survey_call: None,
         surveyed_at: None,
         map: ServiceMap::default(),
@@ -121,12 +127,24 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
     Ok(Box::new(context.pane(view, spec)?))
 }
 
+/// Creates the tracker for a name that the user gave. It may be a port, as in `:8080`.
+fn new_tracker(name: &str) -> Tracker {
+    match name.parse() {
+        Ok(Target::Port(port)) => Tracker::new(&format!("port {port}")),
+        _ => Tracker::new(name),
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    matches!(text.parse(), Ok(Target::Name(_)))
+}
+
 impl MapView {
     fn is_live(&self) -> bool {
         self.at.is_none() && self.source.engine().is_some()
     }
 
-    fn selected(&self) -> Option<&Member> {
+    fn selected(&self) -> Option<&NodeView> {
         self.scene.members.get(&self.map.selected()?.id)
     }
 
@@ -157,15 +175,16 @@ impl MapView {
         self.start_scene(data);
     }
 
-    fn show(&mut self, scene: Arc<Scene>) {
+    fn show(&mut self, scene: Arc<SceneView>) {
         self.map.set_graph(scene.graph.clone());
         self.scene = scene;
     }
 
     fn show_message(&mut self, text: String) {
-        let mut graph = Graph::default();
-        graph.headline = Some(Headline::new(Health::Unknown, text));
-        self.map.set_graph(graph);
+        self.map.set_graph(Graph {
+            headline: Some(Headline::new(Health::Unknown, text)),
+            ..Graph::default()
+        });
     }
 
     fn start_scene(&mut self, data: HostData) {
@@ -192,15 +211,23 @@ impl MapView {
         let build = move || {
             let mut updated = Tracker::clone(&tracker);
             let measured = if is_live { measured::latest() } else { BTreeMap::new() };
-            let input = tracker::Input {
+            let containers = if is_live {
+                FileWatch::latest_containers()
+            } else {
+                Vec::new()
+            };
+            let input = Input {
+                containers: &containers,
                 measured: &measured,
                 state: &state,
                 facts: &facts,
                 survey: &survey,
                 is_live,
                 is_stale,
+                is_name,
+                store_options,
             };
-            let scene = Arc::new(updated.update(&input));
+            let scene = Arc::new(SceneView::new(updated.update(&input), &input));
             // The present must not learn from the past.
             (if is_live { Arc::new(updated) } else { tracker }, scene)
         };
@@ -264,7 +291,8 @@ impl MapView {
             let is_error = self.map.graph().headline.as_ref()?.health.is_problem();
             return is_error.then(|| Companions::new("", &self.name, rows));
         };
-        let mut wanted = Companions::new(&self.scene.subject, &self.scene.name, rows);
+        let subject = format!("host {}", self.scene.graph.centre);
+        let mut wanted = Companions::new(&subject, &self.scene.name, rows);
         wanted.panes = member.panes.clone();
         wanted
             .panes

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use qd_diagnosis::EntityKind;
+use qd_host_model::Finding;
 use qd_mux::PaneSpec;
 use qd_pane::{companions::Role, view::pane_spec};
 use qd_services::Service;
-
-use super::{profile::Profile, scene::Problem};
+use qd_watch::map::Profile;
 
 /// An edit is a likely cause if the problem began within this time after it. A restart may follow an edit late.
 const MAX_EDIT_LEAD: Duration = Duration::from_secs(10 * 60);
@@ -78,11 +78,11 @@ pub(super) fn most_relevant(
     panes: &BTreeMap<Role, PaneSpec>,
     own: Described<'_>,
     callees: &[Described<'_>],
-    problem: Option<Problem<'_>>,
+    finding: Option<&Finding>,
 ) -> Option<Role> {
     let is_cause = |service: &Service| service.problem.as_ref().is_some_and(|step| step.depth == 0);
     let (service, profile) = own;
-    let start = problem.map(|problem| problem.finding.since);
+    let start = finding.map(|finding| finding.since);
     let has_changed_file = start
         .zip(profile.edited_at)
         .is_some_and(|(start, edited_at)| start.since(edited_at) < MAX_EDIT_LEAD);

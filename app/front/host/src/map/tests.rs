@@ -5,15 +5,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use qd_core::Timestamp;
 use qd_host_model::{HostState, Process, ProcessId, ProcessInfo, Sample, Socket, SocketState};
 use qd_kit::service::ServiceRef;
-use qd_map_view::{Health, Node};
 use qd_pane::companions::Role;
-use qd_watch::HostFacts;
-
-use super::{
-    scene::Scene,
-    survey::Survey,
-    tracker::{Input, Tracker},
+use qd_services::map::{Health, Node};
+use qd_watch::{
+    HostFacts,
+    map::{Input, Survey, Tracker},
 };
+
+use super::{is_name, new_tracker, presentation::SceneView};
+use crate::discovery::store_options;
 
 const TICKS_PER_SECOND: u64 = 100;
 
@@ -78,21 +78,25 @@ impl Machine {
         Arc::make_mut(&mut self.sample.sockets).retain(|socket| socket.owner.is_none_or(|owner| owner.pid != pid));
     }
 
-    fn scene(&self, tracker: &mut Tracker) -> Scene {
+    fn scene(&self, tracker: &mut Tracker) -> SceneView {
         let state = HostState {
             sample: Arc::new(self.sample.clone()),
             ..HostState::default()
         };
         let mut survey = Survey::default();
         survey.has_searched = true;
-        tracker.update(&Input {
+        let input = Input {
             state: &state,
             facts: &HostFacts::default(),
             survey: &survey,
             measured: &BTreeMap::new(),
+            containers: &[],
             is_live: true,
             is_stale: false,
-        })
+            is_name,
+            store_options,
+        };
+        SceneView::new(tracker.update(&input), &input)
     }
 }
 
@@ -109,7 +113,7 @@ fn shop() -> Machine {
     machine
 }
 
-fn calls(scene: &Scene) -> Vec<String> {
+fn calls(scene: &SceneView) -> Vec<String> {
     let name = |id: &str| scene.graph.node(id).unwrap().name.clone();
     let edges = scene.graph.edges.iter();
     let mut calls = Vec::from_iter(edges.map(|edge| format!("{} > {}", name(&edge.caller), name(&edge.callee))));
@@ -118,7 +122,7 @@ fn calls(scene: &Scene) -> Vec<String> {
     calls
 }
 
-fn centre(scene: &Scene) -> &Node {
+fn centre(scene: &SceneView) -> &Node {
     scene.graph.node(&scene.graph.centre).unwrap()
 }
 
@@ -126,7 +130,7 @@ const CALLS: [&str; 2] = ["nginx > shop", "shop > redis-server"];
 
 #[test]
 fn a_map_has_the_callers_and_callees_and_claims_no_health_without_requests() {
-    let scene = shop().scene(&mut Tracker::new(":8080"));
+    let scene = shop().scene(&mut new_tracker(":8080"));
     assert_eq!(calls(&scene), CALLS);
     assert_eq!(scene.name, "shop");
     assert_eq!((centre(&scene).health, centre(&scene).rate), (Health::Unknown, None));
@@ -140,7 +144,7 @@ fn a_map_has_the_callers_and_callees_and_claims_no_health_without_requests() {
 #[test]
 fn a_short_connection_stays_for_a_quarter_of_an_hour() {
     let mut machine = shop();
-    let mut tracker = Tracker::new("shop");
+    let mut tracker = new_tracker("shop");
     machine.scene(&mut tracker);
     machine.close_connections();
     machine.wait(14 * 60);
@@ -152,8 +156,8 @@ fn a_short_connection_stays_for_a_quarter_of_an_hour() {
 #[test]
 fn a_dead_service_keeps_its_place_and_panes_until_its_next_run_takes_them() {
     let mut machine = shop();
-    let mut tracker = Tracker::new("shop");
-    let panes = |scene: &Scene| scene.members[&scene.graph.centre].panes.clone();
+    let mut tracker = new_tracker("shop");
+    let panes = |scene: &SceneView| scene.members[&scene.graph.centre].panes.clone();
     let running = machine.scene(&mut tracker);
 
     machine.stop(30);
@@ -175,7 +179,7 @@ fn another_instance_never_stands_in_for_a_dead_one() {
     let mut machine = shop();
     machine.start(50, 1, "python3 shop.py --port 8081", 8081);
     machine.wait(100);
-    let mut tracker = Tracker::new("pid:30");
+    let mut tracker = new_tracker("pid:30");
     machine.scene(&mut tracker);
     machine.stop(30);
     let scene = machine.scene(&mut tracker);
@@ -186,7 +190,7 @@ fn another_instance_never_stands_in_for_a_dead_one() {
 
 #[test]
 fn an_unknown_or_ambiguous_name_gets_the_names_that_work() {
-    let headline = |name: &str| shop().scene(&mut Tracker::new(name)).graph.headline.unwrap().text;
+    let headline = |name: &str| shop().scene(&mut new_tracker(name)).graph.headline.unwrap().text;
     assert_eq!(
         headline("cart"),
         "service `cart` not found. Its map appears when it starts. Running here: mailer, nginx, redis-server, shop."

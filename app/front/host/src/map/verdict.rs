@@ -3,15 +3,12 @@
 use qd_diagnosis::{Diagnosis, Verdict};
 use qd_host_model::Finding;
 use qd_kit::format;
-use qd_map_view::{Headline, Health, Node};
+use qd_services::map::{Headline, Health, Node};
+use qd_watch::map::{Input, Scene};
 
-use super::{scene::Scene, tracker::Input};
-
-/// Adds the verdict to a scene whose first node is the centre.
-pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
-    let Some(centre) = scene.graph.nodes.first() else {
-        return;
-    };
+/// Adds the verdict to a scene whose first node is the centre. Returns the impact, if there is a problem.
+pub(super) fn add(scene: &mut Scene, input: &Input<'_>) -> Option<String> {
+    let centre = scene.graph.nodes.first()?;
     let finding_of = |node: &Node| scene.members.get(&node.id)?.finding.as_deref();
     let own = finding_of(centre);
     let nearby = scene.graph.nodes.iter().find_map(finding_of);
@@ -47,8 +44,8 @@ pub(super) fn add(scene: &mut Scene, input: &Input<'_>) {
     let impact = nearby
         .filter(|_| !input.is_stale)
         .map(|finding| impact(scene, finding, input));
-    scene.impact = impact.unwrap_or_default();
     scene.graph.headline = Some(headline);
+    impact
 }
 
 /// Returns a green headline only if requests show that the service works.

@@ -6,8 +6,8 @@ use qd_kube::{
     Error, Finding, ObjectName,
     path::{CallMap, MapNode, NodeHealth},
 };
-use qd_map_view::{Edge, Graph, Headline, Health, Node};
 use qd_os::text::escape_line;
+use qd_services::map::{Edge, Graph, Headline, Health, Node};
 
 pub(super) fn node_id(name: &ObjectName) -> String {
     format!("{} {name}", name.namespace)

@@ -10,11 +10,8 @@ use qd_core::Wake;
 use qd_diagnosis::Entity;
 use qd_facts::ConditionReporter;
 use qd_flows::FlowStore;
-use qd_services::Services;
-use qd_services_view::{
-    DiagnosedServices,
-    measured::{self, Measurement},
-};
+use qd_services::{Services, map::Measurement};
+use qd_services_view::{DiagnosedServices, measured};
 use qd_traffic::{Control, Event, MonitorConfig, ServiceStatus, Status, Watch};
 
 use crate::flow::{RequestFlow, redact_status};

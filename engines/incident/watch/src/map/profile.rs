@@ -4,43 +4,52 @@ use std::collections::BTreeMap;
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, EntityKind};
-use qd_host_model::{ProcessId, Sample};
+use qd_host_model::ProcessId;
 use qd_services::{Service, Services, bound_endpoint, select};
-use qd_why::Target;
 
-use super::survey::Setup;
+use super::tracker::Input;
+
+/// The options of a KV pane, by name.
+pub(super) type StoreOptions = BTreeMap<String, String>;
 
 /// The last known state of a service that has been on the map.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Profile {
-    pub(super) name: String,
+pub struct Profile {
+    /// The name that is shown.
+    pub name: String,
     /// The name that selects it, and no other service, in panes and commands.
-    pub(super) reference: Option<String>,
+    pub reference: Option<String>,
     /// Its main process in the latest sample in which it ran.
     pub(super) process: Option<ProcessId>,
     /// The time of that sample.
     pub(super) last_running: Timestamp,
     /// The addresses on which it last listened, or else should listen.
-    pub(super) listeners: Vec<Endpoint>,
+    pub listeners: Vec<Endpoint>,
     /// The addresses that it was last configured to call.
     pub(super) upstreams: Vec<Endpoint>,
-    pub(super) has_served: bool,
+    /// Whether it has had a port or requests.
+    pub has_served: bool,
     has_listened: bool,
     /// The options that attach a KV pane to it, if it is a store.
-    pub(super) store_options: Option<BTreeMap<String, String>>,
-    pub(super) guest: Option<String>,
-    pub(super) files: Vec<String>,
+    pub store_options: Option<StoreOptions>,
+    /// The name of the guest that it runs.
+    pub guest: Option<String>,
+    /// The paths of its configuration.
+    pub files: Vec<String>,
     /// When one of `files` was last modified.
-    pub(super) edited_at: Option<Timestamp>,
-    pub(super) directory: Option<String>,
-    pub(super) is_surveyed: bool,
+    pub edited_at: Option<Timestamp>,
+    /// The first directory of the service that this user could enter.
+    pub directory: Option<String>,
+    /// Whether its settings have been read.
+    pub is_surveyed: bool,
     /// The main process for which `reference` was chosen.
     named_for: Option<ProcessId>,
 }
 
 impl Profile {
     /// Adds what is known now, and keeps the rest.
-    pub(super) fn learn(&mut self, service: &Service, setup: Option<&Setup>, services: &Services, sample: &Sample) {
+    pub(super) fn learn(&mut self, service: &Service, services: &Services, input: &Input<'_>) {
+        let sample = &*input.state.sample;
         let main = service.main().map(|main| main.id);
         if main.is_some() || self.name.is_empty() {
             let stated = service.problem.as_ref().filter(|_| main.is_none());
@@ -53,7 +62,7 @@ impl Profile {
             self.last_running = sample.time;
         }
         if self.reference.is_none() || self.named_for != main {
-            self.reference = self.choose_reference(service, services);
+            self.reference = self.choose_reference(service, services, input);
             self.named_for = main;
         }
         if !service.listeners.is_empty() {
@@ -67,8 +76,10 @@ impl Profile {
             .store_options
             .take()
             .filter(|_| service.entity.kind != EntityKind::Container);
-        self.store_options = crate::discovery::store_options(service, sample).or(earlier);
-        let Some(setup) = setup else { return };
+        self.store_options = (input.store_options)(service, sample).or(earlier);
+        let Some(setup) = input.survey.setups.get(&service.entity) else {
+            return;
+        };
         self.is_surveyed = true;
         if self.listeners.is_empty() {
             self.listeners.clone_from(&setup.listeners);
@@ -85,12 +96,13 @@ impl Profile {
     }
 
     /// Returns whether it cannot serve: it does not run, or it runs without the listeners that it had, as in a crash loop.
-    pub(super) fn is_down(&self, service: &Service) -> bool {
+    #[must_use]
+    pub fn is_down(&self, service: &Service) -> bool {
         service.listeners.is_empty() && (service.processes.is_empty() || self.has_listened)
     }
 
     /// Returns the most stable name that selects only this service. A pid is the last resort, since a restart changes it.
-    fn choose_reference(&self, service: &Service, services: &Services) -> Option<String> {
+    fn choose_reference(&self, service: &Service, services: &Services, input: &Input<'_>) -> Option<String> {
         let entity = &service.entity;
         match entity.kind {
             EntityKind::Unit => return Some(entity.name.clone()),
@@ -98,7 +110,7 @@ impl Profile {
             _ => {}
         }
         // A process can name itself `example.org:80`, or after another's pid.
-        let is_name = |name: &String| matches!(name.parse(), Ok(Target::Name(_)));
+        let is_name = |name: &String| (input.is_name)(name);
         let names = [self.name.clone(), entity.name.clone()].into_iter().filter(is_name);
         let ports = service.ports().into_iter().map(|port| format!("port {port}"));
         let pid = service.main().map(|main| format!("pid:{}", main.id.pid));

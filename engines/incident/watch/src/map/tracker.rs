@@ -4,19 +4,20 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Entity, EntityKind};
-use qd_host_model::{HostState, Sample};
-use qd_map_view::{Headline, Health};
-use qd_services::{SelectError, Service, Services, select};
-use qd_services_view::measured::Measurement;
-use qd_watch::{HostFacts, is_problem};
-use qd_why::Target;
+use qd_host_model::{Container, HostState, Sample};
+use qd_services::{
+    SelectError, Service, Services,
+    map::{Headline, Health, Measurement},
+    select,
+};
 
 use super::{
     calls::{CallFinder, Link, NodeKey, attribute_requests},
-    profile::Profile,
+    profile::{Profile, StoreOptions},
     scene::{Problem, Scene, SceneBuilder},
     survey::{Survey, SurveyRequest},
 };
+use crate::{HostFacts, is_problem};
 
 /// How long a call stays on the map after it was last seen. Short connections are in few samples.
 const CALL_RETENTION: Duration = Duration::from_secs(15 * 60);
@@ -27,14 +28,25 @@ const START_TOLERANCE: Duration = Duration::from_secs(1);
 const MAX_SUGGESTIONS: usize = 12;
 
 /// The data of one update.
-pub(super) struct Input<'a> {
-    pub(super) state: &'a HostState,
-    pub(super) facts: &'a HostFacts,
-    pub(super) survey: &'a Survey,
+pub struct Input<'a> {
+    /// The sample with its findings.
+    pub state: &'a HostState,
+    /// The facts and diagnoses of that sample.
+    pub facts: &'a HostFacts,
+    /// The latest readings of the services' settings.
+    pub survey: &'a Survey,
     /// The metrics of the session's traffic panes. The past has none.
-    pub(super) measured: &'a BTreeMap<Entity, Arc<Measurement>>,
-    pub(super) is_live: bool,
-    pub(super) is_stale: bool,
+    pub measured: &'a BTreeMap<Entity, Arc<Measurement>>,
+    /// The containers, whose ports and addresses lead to their stores. The past has none.
+    pub containers: &'a [Arc<Container>],
+    /// Whether the sample is the latest of a running engine.
+    pub is_live: bool,
+    /// Whether sampling has stalled, so that the sample's metrics are outdated.
+    pub is_stale: bool,
+    /// Returns whether commands take a text as a service's name, and not as an address or a pid.
+    pub is_name: fn(&str) -> bool,
+    /// Returns the options that attach a KV pane to a service, if that is a store within reach.
+    pub store_options: fn(&Service, &Sample) -> Option<StoreOptions>,
 }
 
 impl Input<'_> {
@@ -47,7 +59,7 @@ impl Input<'_> {
 
 /// The memory of a map.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tracker {
+pub struct Tracker {
     /// The name that the user gave.
     name: String,
     /// The service that the name stood for when it was first found, or its successor.
@@ -76,26 +88,23 @@ fn find_guest(id: &str, services: &Services) -> Result<Entity, SelectError> {
 }
 
 impl Tracker {
-    pub(super) fn new(name: &str) -> Self {
+    /// Creates a tracker for the service that `name` selects, such as `nginx` or `port 80`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
         Self {
-            name: match name.parse() {
-                Ok(Target::Port(port)) => format!("port {port}"),
-                _ => name.to_owned(),
-            },
+            name: name.to_owned(),
             ..Self::default()
         }
     }
 
     /// Takes in a sample, and returns its scene.
-    pub(super) fn update(&mut self, input: &Input<'_>) -> Scene {
+    pub fn update(&mut self, input: &Input<'_>) -> Scene {
         let sample = &*input.state.sample;
         let container_name = |id: &str| input.survey.container_names.get(id).cloned();
-        // Their ports and addresses lead to a container's store.
-        let containers = input.is_live.then(crate::files::FileWatch::latest_containers);
         let finder = input
             .facts
             .service_finder(sample)
-            .with_containers(containers.as_deref().unwrap_or_default())
+            .with_containers(input.containers)
             .with_container_names(container_name)
             .with_connections();
         let services = finder.all();
@@ -132,9 +141,8 @@ impl Tracker {
         self.profiles
             .retain(|entity, _| members.iter().any(|service| service.entity == *entity));
         for service in members {
-            let setup = input.survey.setups.get(&service.entity);
             let profile = self.profiles.entry(service.entity.clone()).or_default();
-            profile.learn(service, setup, &services, sample);
+            profile.learn(service, &services, input);
         }
         builder.build(&self.profiles)
     }

@@ -24,7 +24,7 @@ const BYSTANDER_RETENTION: Duration = Duration::from_secs(120);
 
 /// The services to read.
 #[derive(Debug, Default)]
-pub(super) struct SurveyRequest {
+pub struct SurveyRequest {
     /// Those on the map.
     pub(super) members: Vec<Service>,
     /// The other servers and containers, which may call a member.
@@ -53,22 +53,32 @@ pub(super) struct Setup {
     read_at: Instant,
 }
 
-/// The latest readings.
+/// The latest readings. The default has none, and does not look up the names of containers.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub struct Survey {
     pub(super) setups: BTreeMap<Entity, Setup>,
     /// The names of the running containers, by full ID.
     pub(super) container_names: HashMap<String, String>,
     /// Whether the installed services were searched for the missing name.
-    pub(super) has_searched: bool,
+    pub has_searched: bool,
     /// The unit or supervised program that the missing name stands for.
     pub(super) declared: Option<Entity>,
-    name_cache: Arc<Mutex<ContainerNames>>,
+    name_cache: Option<Arc<Mutex<ContainerNames>>>,
 }
 
 impl Survey {
+    /// Creates an empty survey whose renewals also request the names of containers from their runtimes.
+    #[must_use]
+    pub fn with_container_names() -> Self {
+        Self {
+            name_cache: Some(Arc::default()),
+            ..Self::default()
+        }
+    }
+
     /// Returns whether everything that the map itself needs has been read.
-    pub(super) fn covers(&self, request: &SurveyRequest) -> bool {
+    #[must_use]
+    pub fn covers(&self, request: &SurveyRequest) -> bool {
         let is_read = |service: &Service| self.setups.contains_key(&service.entity);
         request.members.iter().all(is_read) && (self.has_searched || request.missing_name.is_none())
     }
@@ -103,7 +113,8 @@ impl Survey {
     }
 
     /// Returns new readings. It can block.
-    pub(super) fn renew(&self, request: &SurveyRequest, sample: &Sample) -> Self {
+    #[must_use]
+    pub fn renew(&self, request: &SurveyRequest, sample: &Sample) -> Self {
         let read = |service: &Service| (service.entity.clone(), Setup::read(service, sample));
         let reuse = |service: &Service| {
             let known = self.setups.get(&service.entity);
@@ -120,15 +131,16 @@ impl Survey {
             container_names: self.read_container_names(sample),
             has_searched: request.missing_name.is_some(),
             declared,
-            name_cache: Arc::clone(&self.name_cache),
+            name_cache: self.name_cache.clone(),
         }
     }
 
     fn read_container_names(&self, sample: &Sample) -> HashMap<String, String> {
-        let mut cache = self.name_cache.lock();
-        if qd_pane::choice::test_root().is_none() {
-            cache.update(sample);
-        }
+        let Some(cache) = &self.name_cache else {
+            return HashMap::new();
+        };
+        let mut cache = cache.lock();
+        cache.update(sample);
         let ids = sample
             .processes
             .iter()

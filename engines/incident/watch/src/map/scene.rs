@@ -1,4 +1,4 @@
-//! Turns the services and calls of one sample into a map, with the verbs and panes of each node.
+//! Turns the services and calls of one sample into a map.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -7,21 +7,17 @@ use std::{
 
 use qd_diagnosis::{CallFailure, Diagnosis, Endpoint, Entity, EntityKind, Requests, Step};
 use qd_host_model::Finding;
-use qd_kit::{service::ServiceRef, verbs::SelectedService};
-use qd_map_view::{Edge, Graph, Health, Node};
-use qd_mux::PaneSpec;
-use qd_pane::companions::Role;
-use qd_services::{Service, Services, bound_endpoint};
+use qd_services::{
+    Service, Services, bound_endpoint,
+    map::{Edge, Graph, Health, Node},
+};
 
 use super::{
     calls::{Link, NodeKey, STORE_RULE_PREFIX},
-    panes,
     profile::Profile,
     survey::SurveyRequest,
     tracker::{Input, is_same_program},
-    verdict,
 };
-use crate::pane::source::service_key;
 
 /// The most servers whose settings are read to find the callers that no connection shows.
 const MAX_BYSTANDERS: usize = 64;
@@ -36,37 +32,64 @@ pub(super) struct Problem<'a> {
     pub(super) diagnosis: &'a Diagnosis,
 }
 
+/// A service of the map, as the sample has it and as the map remembers it.
+#[derive(Debug)]
+pub struct TrackedService {
+    /// Its part of the sample. It has no processes while it is down.
+    pub service: Service,
+    /// Its last known state.
+    pub profile: Profile,
+    /// The node IDs of the services that it calls, the failing ones first.
+    pub callees: Vec<String>,
+}
+
+/// The subject of a node.
+#[derive(Debug)]
+pub enum MemberKind {
+    /// The clients that are no known service of this machine.
+    Visitors,
+    /// A service of this machine.
+    Service(Box<TrackedService>),
+    /// An address behind which no service of this machine is known.
+    Address,
+}
+
 /// Everything about a node that the map does not draw.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Member {
-    /// The target of the verbs. An address that fails has that of its caller; other addresses and visitors have none.
-    pub(super) service: Option<SelectedService>,
+#[derive(Debug)]
+pub struct Member {
+    /// Its subject.
+    pub kind: MemberKind,
     /// The worst problem in which it has a part.
-    pub(super) finding: Option<Arc<Finding>>,
-    /// Whether that problem's cause has ceased, and its finding only waits for the recovery to last.
-    pub(super) is_recovering: bool,
-    pub(super) is_store: bool,
-    /// Labels with their values, for its details.
-    pub(super) fields: Vec<(&'static str, String)>,
-    pub(super) panes: BTreeMap<Role, PaneSpec>,
-    pub(super) most_relevant: Option<Role>,
+    pub finding: Option<Arc<Finding>>,
+    /// Whether it is a service whose problem's cause has ceased, so that its finding only waits for the recovery to last.
+    pub is_recovering: bool,
+    /// Whether a call to it fails.
+    pub has_failing_call: bool,
+    /// The ID of its caller that is nearest to the centre. For visitors and addresses, a callee counts too.
+    pub neighbour: Option<String>,
+}
+
+impl Member {
+    /// Returns its service, unless it stands for visitors or an address.
+    #[must_use]
+    pub fn tracked(&self) -> Option<&TrackedService> {
+        match &self.kind {
+            MemberKind::Service(tracked) => Some(tracked),
+            MemberKind::Visitors | MemberKind::Address => None,
+        }
+    }
 }
 
 /// The map of one sample.
 #[derive(Debug, Default)]
-pub(super) struct Scene {
-    pub(super) graph: Graph,
-    /// The centre's name. It is empty while the service is not found.
-    pub(super) name: String,
-    /// The centre's identity among the session's tabs.
-    pub(super) subject: String,
-    /// The share of requests that fail, and for how long.
-    pub(super) impact: String,
+pub struct Scene {
+    /// The centre is the first node, and nearer nodes precede farther ones. While the service is not found, there is
+    /// only a headline with the reason.
+    pub graph: Graph,
     /// By node ID.
-    pub(super) members: HashMap<String, Member>,
-    /// The keys by which incidents name the services of the map.
-    pub(super) incident_keys: BTreeSet<String>,
-    pub(super) survey_request: Option<Arc<SurveyRequest>>,
+    pub members: HashMap<String, Member>,
+    /// The services that the next survey should read.
+    pub survey_request: Option<Arc<SurveyRequest>>,
 }
 
 /// The nodes and links that are connected to a centre.
@@ -124,29 +147,21 @@ impl<'a> SceneBuilder<'a> {
     pub(super) fn build(&self, profiles: &BTreeMap<Entity, Profile>) -> Scene {
         let mut scene = Scene {
             graph: Graph::new(self.centre.id()),
-            subject: format!("host {}", self.centre.id()),
             survey_request: Some(Arc::new(self.survey_request())),
-            incident_keys: self
-                .services
-                .iter()
-                .map(|service| service_key(&service.entity))
-                .collect(),
             ..Scene::default()
         };
         scene.graph.edges = self.links.iter().map(|link| self.edge(link)).collect();
-        let described = |key: &NodeKey| {
-            let NodeKey::Service(entity) = key else { return None };
-            let service = self.services.iter().find(|service| service.entity == *entity)?;
-            Some((service, profiles.get(entity)?))
-        };
         for key in &self.keys {
-            let (node, member) = match described(key) {
+            let (node, member) = match self.described(key, profiles) {
                 Some((service, profile)) => {
-                    let callees = self.links.iter().filter(|link| link.caller == *key);
-                    let callees = Vec::from_iter(callees.filter_map(|link| Some((link, described(&link.callee)?))));
+                    let tracked = TrackedService {
+                        service: service.clone(),
+                        profile: profile.clone(),
+                        callees: self.callees(key, profiles),
+                    };
                     (
                         self.service_node(key, service, profile),
-                        self.member(key, service, profile, callees),
+                        self.service_member(key, tracked),
                     )
                 }
                 None => (self.outside_node(key), self.outside_member(key)),
@@ -154,45 +169,36 @@ impl<'a> SceneBuilder<'a> {
             scene.members.insert(node.id.clone(), member);
             scene.graph.nodes.push(node);
         }
-        self.lend_panes(&mut scene.members);
-        scene.name = scene
-            .graph
-            .nodes
-            .first()
-            .map(|node| node.name.clone())
-            .unwrap_or_default();
-        verdict::add(&mut scene, self.input);
         scene
     }
 
-    /// Gives visitors and addresses the panes of the nearest service, and one without requests those of its caller.
-    fn lend_panes(&self, members: &mut HashMap<String, Member>) {
-        for key in &self.keys {
-            let is_service = matches!(key, NodeKey::Service(_));
-            let is_linked = |caller: &NodeKey, callee: &NodeKey| {
-                self.links
-                    .iter()
-                    .any(|link| link.caller == *caller && link.callee == *callee)
-            };
-            let is_neighbour = |other: &&NodeKey| is_linked(other, key) || !is_service && is_linked(key, other);
-            let nearest = self
-                .keys
+    fn described<'s>(
+        &'s self,
+        key: &NodeKey,
+        profiles: &'s BTreeMap<Entity, Profile>,
+    ) -> Option<(&'s Service, &'s Profile)> {
+        let NodeKey::Service(entity) = key else { return None };
+        let service = self.services.iter().find(|service| service.entity == *entity)?;
+        Some((service, profiles.get(entity)?))
+    }
+
+    fn callees(&self, key: &NodeKey, profiles: &BTreeMap<Entity, Profile>) -> Vec<String> {
+        let links = self.links.iter().filter(|link| link.caller == *key);
+        let mut callees =
+            Vec::from_iter(links.filter_map(|link| Some((link, self.described(&link.callee, profiles)?.0))));
+        callees.sort_by_key(|&(link, callee)| (link.failure.is_none() && !callee.is_failing(), &callee.entity));
+        callees.into_iter().map(|(link, _)| link.callee.id()).collect()
+    }
+
+    fn neighbour(&self, key: &NodeKey) -> Option<String> {
+        let is_service = matches!(key, NodeKey::Service(_));
+        let is_linked = |caller: &NodeKey, callee: &NodeKey| {
+            self.links
                 .iter()
-                .find(is_neighbour)
-                .and_then(|other| members.get(&other.id()))
-                .cloned();
-            let Some((member, mut nearest)) = members.get_mut(&key.id()).zip(nearest) else {
-                continue;
-            };
-            if !is_service {
-                member.panes = nearest.panes;
-                member.most_relevant = nearest.most_relevant;
-                // A wrong address is repaired in its caller's configuration.
-                member.service = nearest.service.filter(|_| self.failing_call_to(key).is_some());
-            } else if let Some(requests) = nearest.panes.remove(&Role::Requests) {
-                member.panes.entry(Role::Requests).or_insert(requests);
-            }
-        }
+                .any(|link| link.caller == *caller && link.callee == *callee)
+        };
+        let is_neighbour = |other: &&NodeKey| is_linked(other, key) || !is_service && is_linked(key, other);
+        self.keys.iter().find(is_neighbour).map(NodeKey::id)
     }
 
     fn survey_request(&self) -> SurveyRequest {
@@ -337,36 +343,26 @@ impl<'a> SceneBuilder<'a> {
     }
 
     fn outside_member(&self, key: &NodeKey) -> Member {
-        let meaning = match key {
-            NodeKey::Address(_) => "an address behind which no service of this machine is known",
-            _ => "clients on other machines, short-lived ones, and those whose process is hidden",
-        };
         Member {
+            kind: match key {
+                NodeKey::Address(_) => MemberKind::Address,
+                _ => MemberKind::Visitors,
+            },
             finding: self.problem_of(key, None).map(|problem| Arc::clone(problem.finding)),
-            fields: vec![("is", meaning.to_owned())],
-            ..Member::default()
+            is_recovering: false,
+            has_failing_call: self.failing_call_to(key).is_some(),
+            neighbour: self.neighbour(key),
         }
     }
 
-    fn member(
-        &self,
-        key: &NodeKey,
-        service: &Service,
-        profile: &Profile,
-        mut callees: Vec<(&Link, (&Service, &Profile))>,
-    ) -> Member {
-        callees.sort_by_key(|(link, (callee, _))| (link.failure.is_none() && !callee.is_failing(), &callee.entity));
-        let callees = Vec::from_iter(callees.into_iter().map(|(_, callee)| callee));
-        let problem = self.problem_of(key, Some(service));
-        let panes = panes::wanted(service, profile, &callees);
+    fn service_member(&self, key: &NodeKey, tracked: TrackedService) -> Member {
+        let problem = self.problem_of(key, Some(&tracked.service));
         Member {
-            service: Some(selection(service, profile, problem)),
+            kind: MemberKind::Service(Box::new(tracked)),
             finding: problem.map(|problem| Arc::clone(problem.finding)),
             is_recovering: problem.is_some_and(|problem| self.is_recovering(problem)),
-            is_store: profile.store_options.is_some(),
-            fields: super::details::fields(service, profile, self.input),
-            most_relevant: panes::most_relevant(&panes, (service, profile), &callees, problem),
-            panes,
+            has_failing_call: self.failing_call_to(key).is_some(),
+            neighbour: self.neighbour(key),
         }
     }
 }
@@ -446,26 +442,4 @@ fn location(service: &Service) -> String {
     } else {
         words.join(" ")
     }
-}
-
-fn selection(service: &Service, profile: &Profile, problem: Option<Problem<'_>>) -> SelectedService {
-    let reference = profile.reference.as_ref();
-    let name = reference.unwrap_or(&profile.name).clone();
-    let mut selected = SelectedService::new(ServiceRef::Local(name))
-        .with_name(&profile.name)
-        .disabled(
-            reference
-                .is_none()
-                .then_some("it does not run, and its name now stands for another service"),
-        );
-    if let Some(main) = service
-        .main()
-        .filter(|_| reference.is_some_and(|name| name.starts_with("pid:")))
-    {
-        selected = selected.with_start(main.id.start_ticks);
-    }
-    if let Some(Problem { finding, .. }) = problem {
-        selected = crate::selection::with_mention(selected, finding).with_message(&finding.summary);
-    }
-    selected
 }

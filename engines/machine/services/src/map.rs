@@ -1,8 +1,6 @@
-//! The contents of a map.
+//! The contents of a map of who calls whom, on a machine or in a cluster.
 
-use std::time::Duration;
-
-use qd_ui::Role;
+use std::{net::SocketAddr, time::Duration};
 
 /// The state of a node, in ascending order of urgency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,28 +17,6 @@ pub enum Health {
 }
 
 impl Health {
-    /// Returns the glyph that carries the meaning without colour. An unknown state has none.
-    #[must_use]
-    pub const fn mark(self) -> Option<&'static str> {
-        match self {
-            Self::Unknown => None,
-            Self::Healthy => Some("\u{2713}"),
-            Self::Affected => Some("!"),
-            Self::Failing => Some("\u{2717}"),
-        }
-    }
-
-    /// Returns the colour of the mark.
-    #[must_use]
-    pub const fn role(self) -> Role {
-        match self {
-            Self::Unknown => Role::TextDim,
-            Self::Healthy => Role::TextOk,
-            Self::Affected => Role::TextWarn,
-            Self::Failing => Role::TextError,
-        }
-    }
-
     /// Returns whether it is the cause or a victim of a problem.
     #[must_use]
     pub const fn is_problem(self) -> bool {
@@ -154,12 +130,23 @@ impl Graph {
     pub fn node(&self, id: &str) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
     }
+}
 
-    /// Returns the nodes that a map of it draws. The centre is the first, and nearer nodes precede farther ones.
-    #[must_use]
-    pub fn drawn_nodes(&self) -> Vec<&Node> {
-        let branches = crate::tree::grow(self).into_iter();
-        let originals = branches.filter(|branch| !branch.is_repeat);
-        originals.map(|branch| &self.nodes[branch.node]).collect()
-    }
+/// One service's requests in the last seconds. `None` is unknown.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Measurement {
+    /// Where they were counted, such as `probe`.
+    pub source: &'static str,
+    /// Requests per second.
+    pub rate: f64,
+    /// The share that failed, from 0 to 1.
+    pub error_share: Option<f64>,
+    /// The 95th percentile of their duration.
+    pub latency: Option<Duration>,
+    /// The rate in each of the last seconds, oldest first.
+    pub rate_history: Vec<Option<f32>>,
+    /// The errors per second likewise.
+    pub error_history: Vec<Option<f32>>,
+    /// The servers that it was seen to call.
+    pub upstreams: Vec<SocketAddr>,
 }
