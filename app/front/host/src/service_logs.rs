@@ -3,7 +3,7 @@
 use qd_pane::{
     choice::test_root,
     service::SessionService,
-    service_logs::{SecretReader, Service, ServiceCatalog, ServiceFinder, has_journal},
+    service_logs::{SecretReader, ServiceCatalog, ServiceFinder, has_journal},
 };
 use qd_service_logs::{SearchScope, logs_by_service};
 
@@ -32,5 +32,5 @@ fn find(catalog: &mut ServiceCatalog) {
     scope.has_journal = has_journal();
     scope.hidden_directory = |process| qd_host_discovery::inspect(process.id).ok()?.cwd;
     let found = logs_by_service(&sample_with_units(), &scope, &mut catalog.gaps);
-    catalog.services.extend(found.into_iter().map(Service::from));
+    catalog.services.extend(found);
 }

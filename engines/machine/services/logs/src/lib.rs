@@ -25,7 +25,7 @@ pub use crate::find::{
     log_file::LogFile,
     machine::{LogFinder, find_logs},
     process::{LogKind, LogSource, process_logs},
-    services::{SearchScope, ServiceLogs, logs_by_service},
+    services::{SearchScope, logs_by_service},
     writers::ServiceWriters,
 };
 pub use crate::{

@@ -4,7 +4,7 @@ use std::{cell::LazyCell, path::Path, time::Duration};
 
 use qd_host_sampler::{Sampler, SamplerConfig};
 use qd_logs_source::rotations;
-use qd_service_catalog::{Service, ServiceCatalog};
+use qd_service_catalog::ServiceCatalog;
 use qd_service_logs::{SearchScope, add_system_logs, has_journal, logs_by_service, lookup};
 
 use super::JOURNAL;
@@ -23,7 +23,7 @@ fn find_services() -> ServiceCatalog {
     sampler.wait_for_workers(SAMPLE_TIMEOUT);
     let mut catalog = ServiceCatalog::default();
     let found = logs_by_service(&sampler.sample(), &SearchScope::new(&|_| true), &mut catalog.gaps);
-    catalog.services.extend(found.into_iter().map(Service::from));
+    catalog.services.extend(found);
     add_system_logs(&mut catalog, Path::new("/var/log"), has_journal());
     catalog
 }

@@ -11,8 +11,8 @@ use qd_catalog::{Catalog, Role};
 use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::{Process, Sample, short_container_id};
 use qd_inspect::{ProcessDir, files::join};
-use qd_service_catalog::ServiceKind;
-use qd_services::{Service, ServiceFinder, Services, display_name, select};
+use qd_service_catalog::{Service, ServiceKind};
+use qd_services::{ServiceFinder, Services, display_name, select};
 
 use super::{
     descriptors::{MAX_DESCRIPTORS, log_descriptors},
@@ -24,38 +24,6 @@ use crate::{JOURNAL, is_log_name};
 
 /// The processes whose logs are looked up. One look-up may read all of /proc.
 const MAX_LOOKUPS: usize = 256;
-
-/// A service, and the locations of its logs as a log pane takes them.
-#[derive(Debug, Clone, Default)]
-pub struct ServiceLogs {
-    /// A unit, container or program.
-    pub kind: EntityKind,
-    /// The name that is shown. A container has its short ID.
-    pub name: String,
-    /// The other names that select it. The first is that of its entity.
-    pub aliases: Vec<String>,
-    /// Paths, `journal://UNIT` or `container://ID`.
-    pub locations: Vec<String>,
-    /// Whether its open files could not be examined, so that it may have other logs.
-    pub is_restricted: bool,
-    /// Whether a list should have it, since it has or may have a current log.
-    pub is_listed: bool,
-}
-
-impl From<ServiceLogs> for qd_service_catalog::Service {
-    fn from(found: ServiceLogs) -> Self {
-        let kind = match found.kind {
-            EntityKind::Unit => ServiceKind::Unit,
-            EntityKind::Container => ServiceKind::Container,
-            _ => ServiceKind::Program,
-        };
-        let mut service = Self::new(kind, &found.name, found.locations);
-        service.aliases = found.aliases;
-        service.is_restricted = found.is_restricted;
-        service.is_listed = found.is_listed;
-        service
-    }
-}
 
 /// The part of the machine that [`logs_by_service`] searches.
 pub struct SearchScope<'a> {
@@ -110,25 +78,24 @@ struct Search<'a> {
     sample: &'a Sample,
     scope: &'a SearchScope<'a>,
     known: &'a Services,
-    services: BTreeMap<(EntityKind, String), ServiceLogs>,
+    services: BTreeMap<(EntityKind, String), Service>,
     claimed: HashSet<String>,
     lookups: usize,
 }
 
 impl Search<'_> {
-    fn entry(&mut self, entity: &Entity) -> &mut ServiceLogs {
+    fn entry(&mut self, entity: &Entity) -> &mut Service {
         let known = self.known.by_entity(entity);
-        let name = known.map_or_else(|| display_name(entity, None), Service::name);
+        let name = known.map_or_else(|| display_name(entity, None), qd_services::Service::name);
         let journal =
             (entity.kind == EntityKind::Unit && self.scope.has_journal).then(|| format!("{JOURNAL}{}", entity.name));
         let service = self.services.entry((entity.kind, name.to_owned()));
-        let service = service.or_insert_with(|| ServiceLogs {
-            kind: entity.kind,
-            name: name.to_owned(),
-            is_listed: journal.is_some(),
-            locations: Vec::from_iter(journal),
-            ..ServiceLogs::default()
-        });
+        let kind = match entity.kind {
+            EntityKind::Unit => ServiceKind::Unit,
+            EntityKind::Container => ServiceKind::Container,
+            _ => ServiceKind::Program,
+        };
+        let service = service.or_insert_with(|| Service::new(kind, name, Vec::from_iter(journal)));
         if !service.aliases.contains(&entity.name) {
             service
                 .aliases
@@ -243,7 +210,7 @@ impl Search<'_> {
 }
 
 /// Returns the names of a service's product and ports for which the common selection chooses it.
-fn selecting_names(service: &Service, all: &Services) -> Vec<String> {
+fn selecting_names(service: &qd_services::Service, all: &Services) -> Vec<String> {
     let program = service.program().filter(|program| program.is_service());
     let products = program
         .into_iter()
@@ -260,7 +227,7 @@ fn selecting_names(service: &Service, all: &Services) -> Vec<String> {
 /// Returns the services of a sample with their logs, under the names that all of qd shows.
 ///
 /// In the root view, other users' processes are examined too. Adds the limits of the search to `gaps`.
-pub fn logs_by_service(sample: &Sample, scope: &SearchScope<'_>, gaps: &mut Vec<String>) -> Vec<ServiceLogs> {
+pub fn logs_by_service(sample: &Sample, scope: &SearchScope<'_>, gaps: &mut Vec<String>) -> Vec<Service> {
     Catalog::load();
     let finder = ServiceFinder::new(sample);
     let mut search = Search {
