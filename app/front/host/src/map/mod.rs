@@ -260,7 +260,7 @@ impl MapView {
         };
         let (request, sample, earlier) = (Arc::clone(request), Arc::clone(&state.sample), Arc::clone(&self.survey));
         let wake = Arc::clone(&self.wake);
-        let read = move || Arc::new(earlier.renew(&request, &sample));
+        let read = move || Arc::new(earlier.renew(&request, &sample, qd_service_files::configuration_paths));
         // A refused call is tried again with the next sample.
         self.survey_call = BlockingCall::start(read, move |_| wake()).ok();
         self.surveyed_at = Some(Instant::now());

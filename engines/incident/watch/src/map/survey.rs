@@ -22,6 +22,9 @@ use rustix::fs::Access;
 /// How long the settings of a service that is not on the map are reused. They only tell whether it joins the map.
 const BYSTANDER_RETENTION: Duration = Duration::from_secs(120);
 
+/// A function that returns the paths on this machine of a container's configuration.
+type PathFinder = fn(&Service, &Sample) -> Vec<String>;
+
 /// The services to read.
 #[derive(Debug, Default)]
 pub struct SurveyRequest {
@@ -114,8 +117,13 @@ impl Survey {
 
     /// Returns new readings. It can block.
     #[must_use]
-    pub fn renew(&self, request: &SurveyRequest, sample: &Sample) -> Self {
-        let read = |service: &Service| (service.entity.clone(), Setup::read(service, sample));
+    pub fn renew(&self, request: &SurveyRequest, sample: &Sample, configuration_paths: PathFinder) -> Self {
+        let read = |service: &Service| {
+            (
+                service.entity.clone(),
+                Setup::read(service, sample, configuration_paths),
+            )
+        };
         let reuse = |service: &Service| {
             let known = self.setups.get(&service.entity);
             let recent = known.filter(|setup| setup.read_at.elapsed() < BYSTANDER_RETENTION);
@@ -150,7 +158,7 @@ impl Survey {
 }
 
 impl Setup {
-    fn read(service: &Service, sample: &Sample) -> Self {
+    fn read(service: &Service, sample: &Sample, configuration_paths: PathFinder) -> Self {
         let settings = match service.entity.kind {
             // Nothing is known about a port whose owner is hidden.
             EntityKind::Resource => Settings::default(),
@@ -158,7 +166,7 @@ impl Setup {
         };
         let is_container = service.entity.kind == EntityKind::Container;
         let files = if is_container {
-            let mut paths = qd_service_files::configuration_paths(service, sample);
+            let mut paths = configuration_paths(service, sample);
             paths.retain(|path| Path::new(path).exists());
             paths
         } else {
