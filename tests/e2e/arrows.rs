@@ -1,144 +1,8 @@
 //! The dependency arrows of ARCHITECTURE.md, read from what cargo resolves: a boundary is never crossed quietly.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-    process::Command,
-    sync::LazyLock,
-};
+use std::{collections::BTreeSet, path::Path};
 
-pub(crate) fn cargo(args: &[&str]) -> String {
-    let out = Command::new(env!("CARGO"))
-        .args(args)
-        .args(["--offline", "--locked"])
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
-        .output()
-        .expect("cargo runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    String::from_utf8(out.stdout).expect("text")
-}
-
-/// Returns cargo's description of the workspace and its dependencies. All tests share one run of cargo.
-pub(crate) fn metadata() -> &'static serde_json::Value {
-    static METADATA: LazyLock<serde_json::Value> = LazyLock::new(|| {
-        // A build downloads only this platform's crates.
-        let text = cargo(&["metadata", "--format-version=1", "--filter-platform=host-tuple"]);
-        serde_json::from_str(&text).expect("JSON")
-    });
-    &METADATA
-}
-
-fn graph() -> BTreeMap<String, BTreeSet<String>> {
-    let meta = metadata();
-    let name_of: BTreeMap<&str, &str> = meta["packages"]
-        .as_array()
-        .expect("packages")
-        .iter()
-        .map(|p| (p["id"].as_str().expect("id"), p["name"].as_str().expect("name")))
-        .collect();
-    let mut graph = BTreeMap::new();
-    for node in meta["resolve"]["nodes"].as_array().expect("nodes") {
-        let name = name_of[node["id"].as_str().expect("id")].to_owned();
-        let normal = |d: &&serde_json::Value| {
-            d["dep_kinds"]
-                .as_array()
-                .expect("kinds")
-                .iter()
-                .any(|k| k["kind"].is_null())
-        };
-        let deps = node["deps"].as_array().expect("deps").iter().filter(normal);
-        let set: &mut BTreeSet<String> = graph.entry(name).or_default();
-        set.extend(deps.map(|d| name_of[d["pkg"].as_str().expect("pkg")].to_owned()));
-    }
-    graph
-}
-
-/// Everything a crate reaches, itself included.
-fn reach(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
-    let mut seen = BTreeSet::new();
-    let mut todo = vec![from.to_owned()];
-    while let Some(n) = todo.pop() {
-        if seen.insert(n.clone()) {
-            todo.extend(graph.get(&n).into_iter().flatten().cloned());
-        }
-    }
-    seen
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .canonicalize()
-        .expect("the checkout")
-}
-
-/// Returns the name and directory of each of our crates below `folder`.
-fn crates_in(folder: &str) -> BTreeMap<String, PathBuf> {
-    let meta = metadata();
-    let members = meta["workspace_members"].as_array().expect("members");
-    let entry = |package: &serde_json::Value| {
-        let dir = Path::new(package["manifest_path"].as_str()?)
-            .parent()?
-            .canonicalize()
-            .ok()?;
-        Some((package["name"].as_str()?.to_owned(), dir))
-    };
-    let packages = meta["packages"].as_array().expect("packages").iter();
-    let all = packages
-        .filter(|package| members.contains(&package["id"]))
-        .filter_map(entry);
-    let found = BTreeMap::from_iter(all.filter(|(_, dir)| dir.starts_with(root().join(folder))));
-    assert!(!found.is_empty(), "no crate in {folder}");
-    found
-}
-
-/// Returns what a crate links when it is built alone, without the features that other crates turn on.
-fn linked_alone(name: &str) -> BTreeSet<String> {
-    let tree = cargo(&["tree", "--edges=normal", "--prefix=none", "--package", name]);
-    tree.lines()
-        .filter_map(|line| Some(line.split(' ').next()?.to_owned()))
-        .collect()
-}
-
-/// Returns the files below `dir` with this name or extension, outside of build and hidden directories.
-fn files_below(dir: &Path, wanted: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for path in std::fs::read_dir(dir)
-        .expect("readable")
-        .map(|entry| entry.expect("an entry").path())
-    {
-        let name = path.file_name().expect("a name").to_string_lossy();
-        if path.is_dir() && name != "target" && !name.starts_with('.') {
-            found.extend(files_below(&path, wanted));
-        } else if name.ends_with(wanted) {
-            found.push(path);
-        }
-    }
-    found
-}
-
-/// Returns each source file below `dir` with its code, without comment lines and unit tests.
-fn sources_below(dir: &Path) -> Vec<(PathBuf, String)> {
-    let is_test = |path: &Path| {
-        let mut parts = path
-            .strip_prefix(dir)
-            .expect("below")
-            .iter()
-            .map(|part| part.to_string_lossy());
-        parts.any(|part| ["tests", "benches", "examples"].contains(&&*part) || part.ends_with("tests.rs"))
-    };
-    let read = |path: PathBuf| {
-        let text = std::fs::read_to_string(&path).expect("readable");
-        let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
-        let code = Vec::from_iter(lines.filter(|line| !line.trim_start().starts_with("//"))).join("\n");
-        (path, code)
-    };
-    files_below(dir, ".rs")
-        .into_iter()
-        .filter(|path| !is_test(path))
-        .map(read)
-        .collect()
-}
+use crate::workspace::{Graph, cargo, crates_in, graph, linked_alone, reach, root, sources_below};
 
 /// Returns the modules of `std` that code names, also in a group such as `use std::{fs, io::{self, Read}}`.
 fn std_modules(code: &str) -> BTreeSet<&str> {
@@ -186,13 +50,93 @@ fn engines_know_no_screen() {
     }
 }
 
+/// Returns the dependencies between the folders of engines/.
+fn folder_graph() -> Graph {
+    let crates = crates_in("engines");
+    let engines = root().join("engines");
+    let folder_of = |name: &String| {
+        let folder = crates.get(name)?.strip_prefix(&engines).ok()?.iter().next()?;
+        Some(folder.to_string_lossy().into_owned())
+    };
+    let mut folders = Graph::new();
+    for (name, dependencies) in graph() {
+        let Some(own) = folder_of(&name) else { continue };
+        let others = dependencies.iter().filter_map(&folder_of).filter(|other| *other != own);
+        folders.entry(own.clone()).or_default().extend(others);
+    }
+    folders
+}
+
+/// Returns the edges that are part of a cycle, as `from -> to`.
+fn edges_in_cycles(graph: &Graph) -> Vec<String> {
+    let mut edges = Vec::new();
+    for (from, targets) in graph {
+        let returning = targets.iter().filter(|to| reach(graph, to).contains(from));
+        edges.extend(returning.map(|to| format!("{from} -> {to}")));
+    }
+    edges
+}
+
+#[test]
+fn a_cycle_is_found_and_a_diamond_is_none() {
+    let mut graph = Graph::new();
+    for (from, to) in [
+        ("top", "left"),
+        ("top", "right"),
+        ("left", "base"),
+        ("right", "base"),
+        ("base", "os"),
+    ] {
+        graph.entry(from.to_owned()).or_default().insert(to.to_owned());
+    }
+    assert!(edges_in_cycles(&graph).is_empty());
+    graph.entry("os".to_owned()).or_default().insert("left".to_owned());
+    assert_eq!(edges_in_cycles(&graph), ["base -> os", "left -> base", "os -> left"]);
+}
+
+#[test]
+fn the_folders_of_engines_have_no_cycle() {
+    let folders = folder_graph();
+    assert!(folders["incident"].contains("machine"), "the folders were found");
+    assert!(folders["base"].is_empty(), "base uses {:?}", folders["base"]);
+    let edges = edges_in_cycles(&folders);
+    assert!(
+        edges.is_empty(),
+        "move what these folders share to a lower one: {edges:#?}"
+    );
+}
+
+/// A rule that forbids a crate would always pass once that crate is renamed.
+#[test]
+fn the_rules_name_only_crates_that_exist() {
+    let crates = crates_in("");
+    let texts = include_str!("arrows.rs").split('"');
+    let is_crate_name = |text: &&str| {
+        let rest = text.strip_prefix("qd-").unwrap_or_default();
+        !rest.is_empty() && !rest.contains(' ')
+    };
+    let unknown = BTreeSet::from_iter(texts.filter(is_crate_name).filter(|name| !crates.contains_key(*name)));
+    assert!(unknown.is_empty(), "{unknown:?}");
+}
+
 #[test]
 fn libraries_know_no_engine() {
-    let (g, libraries, engines) = (graph(), crates_in("engines/lib"), crates_in("engines"));
-    for library in libraries.keys() {
+    let libraries = [
+        "qd-http",
+        "qd-os",
+        "qd-redact",
+        "qd-service-catalog",
+        "qd-ssh",
+        "qd-tls",
+        "qd-tree",
+        "qd-tty",
+        "qd-wasm",
+    ];
+    let (g, engines) = (graph(), crates_in("engines"));
+    for library in libraries {
         for used in reach(&g, library) {
             assert!(
-                libraries.contains_key(&used) || !engines.contains_key(&used),
+                libraries.contains(&used.as_str()) || !engines.contains_key(&used),
                 "{library} reaches {used}"
             );
         }
@@ -266,7 +210,20 @@ fn a_path_in_advice_is_no_read() {
 
 #[test]
 fn only_one_crate_reads_proc_for_the_diagnosis() {
-    let folders = ["catalog", "diagnosis", "host", "services", "traffic", "why"];
+    let folders = [
+        "diagnosis",
+        "incident/facts",
+        "incident/watch",
+        "incident/why",
+        "incident/write-up",
+        "machine/catalog",
+        "machine/discovery",
+        "machine/events",
+        "machine/model",
+        "machine/sampler",
+        "machine/services",
+        "machine/traffic",
+    ];
     let sources = folders.map(|folder| sources_below(&root().join("engines").join(folder)));
     let sources = sources.concat();
     let mut found = Vec::new();
@@ -335,20 +292,14 @@ fn a_front_imports_no_other_front_and_no_session() {
 #[test]
 fn the_session_and_the_command_line_know_no_engine() {
     // The last three have the types that `Pane` names. Without its feature `host`, qd-plugin runs nothing.
-    let allowed = [
-        "qd-bus",
-        "qd-core",
-        "qd-recorder",
-        "qd-root",
-        "qd-terminal",
-        "qd-search-source",
-        "qd-plugin",
-        "qd-plugin-protocol",
-    ];
-    let (engines, libraries, fronts) = (crates_in("engines"), crates_in("engines/lib"), crates_in("app/front"));
+    let allowed = ["qd-terminal", "qd-search-source", "qd-plugin", "qd-plugin-protocol"];
+    let (engines, fronts) = (crates_in("engines"), crates_in("app/front"));
+    let mut base = crates_in("engines/base");
+    // The readers and parsers of logs are in base/ only because several engines share them.
+    base.retain(|name, _| !name.contains("-logs-"));
     for name in ["qd-pane", "qd-command", "qd-session", "qd-cli"] {
         for used in linked_alone(name) {
-            let is_engine = engines.contains_key(&used) && !libraries.contains_key(&used) && !allowed.contains(&&*used);
+            let is_engine = engines.contains_key(&used) && !base.contains_key(&used) && !allowed.contains(&&*used);
             assert!(
                 !is_engine && !fronts.contains_key(&used) && used != "wasmtime",
                 "{name} links {used}"
@@ -358,7 +309,7 @@ fn the_session_and_the_command_line_know_no_engine() {
 }
 
 #[test]
-fn only_the_lists_of_fronts_have_features() {
+fn only_the_list_of_fronts_has_features() {
     let has_features = |dir: &Path| {
         std::fs::read_to_string(dir.join("Cargo.toml"))
             .expect("readable")
@@ -371,38 +322,11 @@ fn only_the_lists_of_fronts_have_features() {
             .map(|(name, _)| name),
     );
     // The log front only passes its default on to `qd-logs-condition`, so that its other users keep VRL.
-    assert_eq!(found, ["qd-front-logs", "qd-panes", "qd-server", "quarterdeck"]);
+    assert_eq!(found, ["qd-front-logs", "quarterdeck"]);
     assert!(linked_alone("qd-front-logs").contains("vrl"));
     for (path, code) in sources_below(&root().join("app/front/logs")) {
         assert!(!code.contains("feature = "), "{}", path.display());
     }
-    let used = linked_alone("quarterdeck");
-    assert!(!used.contains("qd-panes") && !used.contains("qd-server"));
-}
-
-#[test]
-fn routines_of_qd_os_are_not_written_again() {
-    // Code with the first text must use the second.
-    let rules = [
-        ("kill_process_group", "signal_group"),
-        ("killpg", "signal_group"),
-        ("(\"XDG_", "xdg::"),
-        ("}/stat\")", "Stat::"),
-        ("socket_peercred", "peer_pid"),
-        ("::getpgrp", "own_group"),
-        (".persist(", "atomic::"),
-    ];
-    let (mut read, mut copies) = (0, Vec::new());
-    for (name, dir) in crates_in("app").into_iter().chain(crates_in("engines")) {
-        for (path, code) in sources_below(&dir.join("src")).into_iter().filter(|_| name != "qd-os") {
-            read += 1;
-            let found = rules
-                .iter()
-                .filter(|(text, shared)| code.contains(text) && !code.contains(shared));
-            copies.extend(found.map(|(text, shared)| format!("{}: {text}: use {shared} of qd-os", path.display())));
-        }
-    }
-    assert!(read > 500 && copies.is_empty(), "{}", copies.join("\n"));
 }
 
 #[test]
@@ -428,8 +352,7 @@ fn the_screen_knows_no_engine() {
         }
     }
     assert!(!reach(&g, "qd-pane").contains("qd-session"));
-    assert!(!reach(&g, "qd-panes").contains("qd-server"));
-    assert!(!reach(&g, "qd-server").contains("qd-client"));
+    assert!(!reach(&g, "qd-session").contains("qd-client"));
 }
 
 #[test]
@@ -454,7 +377,11 @@ fn the_log_engine_keeps_its_order() {
     }
     for heavy in ["reqwest", "tonic", "hyper"] {
         let direct = |c: &str| g.get(c).is_some_and(|d| d.contains(heavy));
-        let who = Vec::from_iter(crates_in("engines/logs").into_keys().filter(|c| direct(c)));
+        let crates = crates_in("engines/logs")
+            .into_keys()
+            .chain(crates_in("engines/pipeline").into_keys());
+        let parsers = ["qd-logs-entry", "qd-logs-exception", "qd-logs-source"].map(str::to_owned);
+        let who = Vec::from_iter(crates.chain(parsers).filter(|c| direct(c)));
         assert!(
             who.iter().all(|c| *c == "qd-pipeline-net"),
             "{heavy} is used by {who:?}"
@@ -498,7 +425,7 @@ fn what_the_proxy_decides_needs_no_socket() {
 /// ruff sets process-wide state and can abort, so the session's server must only run it as a child.
 #[test]
 fn the_server_cannot_call_ruff() {
-    assert!(!reach(&graph(), "qd-server").contains("ruff"));
+    assert!(!reach(&graph(), "qd-session").contains("ruff"));
 }
 
 #[test]
@@ -512,29 +439,6 @@ fn only_the_machine_knows_kvm() {
     }
     for bad in ["vm-memory", "libc"] {
         assert!(!reach(&g, "qd-vm-model").contains(bad), "the model reaches {bad}");
-    }
-}
-
-#[test]
-fn every_crate_takes_the_workspace_lints() {
-    let manifests =
-        ["app", "app/oci/.package", "engines", "tests/support"].map(|dir| files_below(&root().join(dir), "Cargo.toml"));
-    let manifests = manifests.concat();
-    assert!(manifests.len() > crates_in("").len());
-    for manifest in manifests {
-        let text = std::fs::read_to_string(&manifest).expect("a manifest");
-        // A workspace of its own repeats the lints. Two crates only steer dependencies, and have no code.
-        let own_lints = text.contains("\n[workspace]\n") && text.contains("unwrap_used = \"deny\"");
-        if manifest.ends_with("no-jemalloc/Cargo.toml") || manifest.ends_with("shared-features/Cargo.toml") {
-            let sources = sources_below(manifest.parent().expect("a directory"));
-            assert!(sources.iter().all(|(_, code)| code.trim().is_empty()));
-            continue;
-        }
-        assert!(
-            own_lints || text.contains("[lints]\nworkspace = true"),
-            "{}",
-            manifest.display()
-        );
     }
 }
 
@@ -579,17 +483,6 @@ fn a_feature_brings_only_its_own_engine() {
 }
 
 #[test]
-fn a_crate_has_at_most_one_integration_test_binary() {
-    let meta = metadata();
-    let packages = meta["packages"].as_array().expect("packages");
-    for package in packages.iter().filter(|package| package["source"].is_null()) {
-        let targets = package["targets"].as_array().expect("targets");
-        let tests = targets.iter().filter(|target| target["kind"][0] == "test");
-        assert!(tests.count() <= 1, "{}", package["name"]);
-    }
-}
-
-#[test]
 fn qd_needs_no_system_library_for_containers() {
     let tree = cargo(&["tree", "--workspace", "--prefix=none"]);
     for package in ["libcontainer", "libseccomp-sys", "libbpf-sys"] {
@@ -598,26 +491,4 @@ fn qd_needs_no_system_library_for_containers() {
             "{package}"
         );
     }
-}
-
-#[test]
-fn cargo_install_from_git_finds_one_executable() {
-    let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let (mut directories, mut found) = (
-        Vec::from(["app", "engines", "tests"].map(|dir| root.join(dir))),
-        Vec::new(),
-    );
-    while let Some(dir) = directories.pop() {
-        let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();
-        let has_main = ["src/main.rs", "src/bin"].iter().any(|path| dir.join(path).exists());
-        if manifest.contains("[package]") && (has_main || manifest.contains("[[bin]]")) {
-            found.push(dir.strip_prefix(root).expect("below the root").display().to_string());
-        }
-        let entries = std::fs::read_dir(&dir).expect("readable").flatten();
-        let is_searched = |name: &str| !name.starts_with('.') && name != "target";
-        let entries =
-            entries.filter(|entry| entry.path().is_dir() && entry.file_name().to_str().is_some_and(is_searched));
-        directories.extend(entries.map(|entry| entry.path()));
-    }
-    assert_eq!(found, ["app/qd"]);
 }

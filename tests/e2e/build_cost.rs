@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use crate::arrows::{cargo, metadata};
+use crate::workspace::{cargo, metadata};
 
 /// Returns each package that this selection builds, with its features.
 fn packages(selection: &[&str]) -> BTreeSet<String> {

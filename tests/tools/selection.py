@@ -17,8 +17,6 @@ from suites import SUITES, Suite
 
 # Every suite runs the binary's own code, and the shell with its dependencies.
 BINARY, SHELL = "quarterdeck", "qd-cli"
-# This crate of the shell depends on engines only for its former interfaces, which the binary does not use.
-BUS = "qd-bus"
 # These files reach a suite only if it names them, or if one of its crates includes them.
 UNREAD = ("*.md", "LICENSE-*", ".ci/base", ".github/*", "deny.toml", "rustfmt.toml", "assets/*.png", "assets/*.gif", "tests/bench/*",
           "tests/compat/*", "tests/e2e/*", "tests/peers/*", "tests/ruff.toml", "tests/tools/test_*")
@@ -83,7 +81,7 @@ class Workspace:
         self.with_features = {package["name"] for package in packages if package["features"]}
         self.dependencies = {
             package["name"]: [used["name"] for used in package["dependencies"] if "path" in used and used["kind"] != "dev"
-                              and not (used["optional"] and package["name"] in (BINARY, BUS))]
+                              and not (used["optional"] and package["name"] == BINARY)]
             for package in packages
         }
         # Each path that leaves a source file's directory, as in `include_str!` or a build script, with the file's crate.

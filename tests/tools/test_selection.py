@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 from benchmarks import BENCHMARKS
-from selection import BINARY, BUS, SHELL, Workspace, git, matches, select, select_since_base, suite_files
+from selection import BINARY, SHELL, Workspace, git, matches, select, select_since_base, suite_files
 from suites import RUST_TESTS_NEED, SUITES, Suite
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -100,12 +100,12 @@ class Reach(InRepository):
         self.assertFalse(select(paths, set(), SUITES).lints_features)
 
     def test_feature_lints_follow_manifests_and_crates_with_features(self):
-        for path, wanted in {"engines/kv/Cargo.toml": True, "engines/base/bus/src/lib.rs": True, "engines/kv/src/lib.rs": False}.items():
+        for path, wanted in {"engines/kv/Cargo.toml": True, "engines/proxy/src/lib.rs": True, "engines/kv/src/lib.rs": False}.items():
             self.assertEqual(select([path], set(), SUITES).lints_features, wanted, path)
 
     def test_every_listed_name_exists(self):
         crates, files = Workspace().dependencies, git("ls-files", "--cached", "--others", "--exclude-standard")
-        self.assertLessEqual({BINARY, BUS, SHELL}, set(crates))
+        self.assertLessEqual({BINARY, SHELL}, set(crates))
         for suite in SUITES:
             self.assertTrue(suite.crates, suite.name)
             for pattern in suite.crates:
