@@ -1,11 +1,12 @@
 //! The changes that take an argument: libvirt's snapshots, memory and vCPUs.
 
+use roxmltree::Document;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Error, Guest, Operation, State,
     control::{SNAPSHOT_TIMEOUT, TIMEOUT},
-    domain,
+    xml::text,
 };
 
 /// A quantity that libvirt assigns to a guest.
@@ -162,7 +163,7 @@ fn resize(
         Scope::Both => (&["dumpxml"], &["--live", "--config"]),
     };
     let value = format!("{amount}{unit}");
-    let maximum = domain::parse_maximum(&run(dump)?, resource).ok_or("invalid domain XML")?;
+    let maximum = parse_maximum(&run(dump)?, resource).ok_or("invalid domain XML")?;
     if u64::from(amount) > maximum {
         if scope != Scope::NextBoot {
             return Err(Error::Failed(format!(
@@ -172,4 +173,14 @@ fn resize(
         run(&[raise, &[flag, &value], when].concat())?;
     }
     run(&[&[set, flag, &value], when].concat()).map(drop)
+}
+
+/// Returns the limit up to which a domain can be resized.
+fn parse_maximum(xml: &str, resource: Resource) -> Option<u64> {
+    let document = Document::parse(xml).ok()?;
+    let number = |name| text(document.root_element(), name)?.parse::<u64>().ok();
+    match resource {
+        Resource::Memory => number("memory").map(|kib| kib >> 10),
+        Resource::Vcpus => number("vcpu"),
+    }
 }

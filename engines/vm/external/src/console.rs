@@ -1,7 +1,6 @@
 //! Attaches to a guest's serial console, unless another client has it.
 
 use std::{
-    fmt,
     fs::{self, File},
     io::{self, Read},
     os::unix::fs::MetadataExt,
@@ -21,12 +20,14 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error, Guest, Manager, State, files,
+    Error, Guest, Manager, State,
+    channel::{Serial, Socket},
+    error::Takeover,
+    files,
     monitor::Connection,
     process::{self, Process, file_id},
     seen::PanicRecorder,
-    socket::{self, Socket},
-    virsh,
+    socket, virsh,
 };
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,43 +37,6 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 const RECENT_LINES: usize = 200;
 const PTY_MAJOR: u32 = 136;
 const TELNET_IAC: u8 = 255;
-
-/// The host's end of a serial port.
-#[derive(Debug, Clone)]
-pub(crate) enum Serial {
-    /// A pseudo-terminal that libvirt gives to one client at a time.
-    Libvirt {
-        path: Option<String>,
-        alias: Option<String>,
-    },
-    /// A pseudo-terminal, by the label of QEMU's character device.
-    Pty(String),
-    Socket {
-        socket: Socket,
-        is_telnet: bool,
-    },
-}
-
-impl fmt::Display for Serial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Libvirt { path: Some(path), .. } => f.write_str(path),
-            Self::Libvirt { .. } | Self::Pty(_) => f.write_str("pty"),
-            Self::Socket { socket, .. } => write!(f, "{socket}"),
-        }
-    }
-}
-
-/// The effect of attaching to a console that another client holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Takeover {
-    /// libvirt disconnects the holder.
-    Disconnects,
-    /// Both stay attached, and each gets a part of the output.
-    Shares,
-    /// It is impossible: QEMU serves the holder until that leaves.
-    Impossible,
-}
 
 /// The choice for a console that is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,25 +3,13 @@
 use roxmltree::{Document, Node};
 
 use crate::{
-    Disk, Guest, Interface, Resource, Snapshot, State,
-    console::Serial,
+    Disk, Guest, Interface, Snapshot, State,
+    channel::{Serial, Socket},
     files,
     model::{IO_ERROR, PANICKED},
     setup::Setup,
-    socket::Socket,
+    xml::{attribute, child, text},
 };
-
-pub(crate) fn child<'a, 'i>(node: Node<'a, 'i>, name: &str) -> Option<Node<'a, 'i>> {
-    node.children().find(|it| it.has_tag_name(name))
-}
-
-pub(crate) fn text(node: Node<'_, '_>, name: &str) -> Option<String> {
-    child(node, name)?.text().map(str::to_owned)
-}
-
-pub(crate) fn attribute(node: Node<'_, '_>, element: &str, name: &str) -> Option<String> {
-    child(node, element)?.attribute(name).map(str::to_owned)
-}
 
 /// Sets a state as a status file or `virsh domstate --reason` spells it.
 pub(crate) fn set_state(guest: &mut Guest, state: &str, reason: &str) {
@@ -154,16 +142,6 @@ pub(crate) fn parse_snapshot(xml: &str) -> Option<Snapshot> {
         name: field("name")?,
         state: field("state"),
     })
-}
-
-/// Returns the limit up to which a domain can be resized.
-pub(crate) fn parse_maximum(xml: &str, resource: Resource) -> Option<u64> {
-    let document = Document::parse(xml).ok()?;
-    let number = |name| text(document.root_element(), name)?.parse::<u64>().ok();
-    match resource {
-        Resource::Memory => number("memory").map(|kib| kib >> 10),
-        Resource::Vcpus => number("vcpu"),
-    }
 }
 
 /// Returns the directory of a storage pool.

@@ -4,8 +4,6 @@ use std::{fmt::Display, io};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Takeover;
-
 /// A failed request. It can be sent from a root worker to its session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Error {
@@ -44,4 +42,15 @@ impl From<&str> for Error {
     fn from(cause: &str) -> Self {
         Self::Failed(cause.to_owned())
     }
+}
+
+/// The effect of attaching to a console that another client holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Takeover {
+    /// libvirt disconnects the holder.
+    Disconnects,
+    /// Both stay attached, and each gets a part of the output.
+    Shares,
+    /// It is impossible: QEMU serves the holder until that leaves.
+    Impossible,
 }

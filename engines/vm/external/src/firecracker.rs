@@ -10,7 +10,7 @@ use std::{
 use qd_http::client;
 use serde_json::Value;
 
-use crate::{Disk, Error, Guest, Interface, Manager, State, files, process::Process, qemu, socket::Socket};
+use crate::{Disk, Error, Guest, Interface, Manager, State, channel::Socket, files, process::Process, qemu};
 
 const DEFAULT_SOCKET: &str = "/run/firecracker.socket";
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

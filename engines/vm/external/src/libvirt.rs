@@ -7,13 +7,13 @@ use std::{
 };
 
 use crate::{
-    Error, Guest, Inventory, Manager, Problem, Snapshot, State, domain,
+    Error, Guest, Inventory, Manager, Problem, Snapshot, State,
+    depth::Depth,
+    domain,
     exit::LastExit,
     files::{self, FileCache},
-    model::PANIC_DEVICE,
+    model::{PANIC_DEVICE, StorageFault},
     process::Process,
-    scan::Depth,
-    storage::StorageFault,
     virsh::Virsh,
 };
 
@@ -185,7 +185,7 @@ impl Libvirt {
             .position(is_its)
             .map(|index| processes.swap_remove(index));
         if let Some(process) = listed.or_else(|| Process::read(pid?).filter(is_its)) {
-            process.assign_to(guest);
+            guest.set_process(process);
         }
         // A status file outlives the guest's process and the daemon that updates it.
         let has_daemon = || {

@@ -7,46 +7,14 @@ use qd_diagnosis::Condition;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    boots::ConsoleLog, console::Serial, exit::LastExit, monitor::Monitor, process::Process, setup::Setup,
-    storage::StorageFault, virsh::Virsh,
+    boots::ConsoleLog,
+    channel::{Monitor, Serial},
+    exit::LastExit,
+    manager::Manager,
+    process::{MS_PER_TICK, Process},
+    setup::Setup,
+    virsh::Virsh,
 };
-
-/// The program through which a guest is controlled.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Manager {
-    /// libvirt's `qemu:///system`.
-    Libvirt,
-    /// libvirt's `qemu:///session` of this user.
-    Session,
-    /// QEMU's own monitor.
-    #[default]
-    Qemu,
-    /// Firecracker's API.
-    Firecracker,
-    /// Quarterdeck. A [`crate::Scanner`] does not list these.
-    Qd,
-}
-
-impl Manager {
-    /// Returns the name, which also starts the IDs of its guests.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Libvirt => "libvirt",
-            Self::Session => "session",
-            Self::Qemu => "qemu",
-            Self::Firecracker => "firecracker",
-            Self::Qd => "qd",
-        }
-    }
-
-    /// Returns whether it is the system's or the user's libvirt.
-    #[must_use]
-    pub fn is_libvirt(self) -> bool {
-        matches!(self, Self::Libvirt | Self::Session)
-    }
-}
 
 /// The state that a guest's manager reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -337,6 +305,17 @@ impl Guest {
         }
     }
 
+    /// Sets its process, and the statistics that come from that.
+    pub(crate) fn set_process(&mut self, process: Process) {
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let now_ms = (now.tv_sec * 1000 + now.tv_nsec / 1_000_000).unsigned_abs();
+        (self.pid, self.run) = (Some(process.pid), Some(process.start_ticks));
+        self.uptime_ms = Some(now_ms.saturating_sub(process.start_ticks * MS_PER_TICK));
+        self.cpu_time_ms = Some(process.cpu_ticks * MS_PER_TICK);
+        self.resident_bytes = Some(process.resident_pages * rustix::param::page_size() as u64);
+        self.access.process = Some(process);
+    }
+
     pub(crate) fn set_state(&mut self, state: State, reason: &str) {
         self.state = state;
         self.reason = (!["", "unknown"].contains(&reason)).then(|| reason.to_owned());
@@ -370,4 +349,10 @@ impl Inventory {
         let rank = |it: &Guest| (it.problem.is_none(), it.state == State::ShutOff);
         (self.guests).sort_by(|a, b| (rank(a), &a.name, &a.id).cmp(&(rank(b), &b.name, &b.id)));
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StorageFault {
+    Request { disk: String, is_full: bool },
+    Lock { image: String, holder: Option<String> },
 }

@@ -11,22 +11,16 @@ use serde_json::{Value, json};
 
 use crate::{
     Error, State,
+    channel::Monitor,
     model::{IO_ERROR, PANICKED},
     process::Process,
-    socket::{Client, Socket},
+    socket::Client,
 };
 
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 /// The time that a monitor gets to become free, for example after our own last command.
 const BUSY_WAIT: Duration = Duration::from_millis(200);
 const HMP_PROMPT: &str = "(qemu) ";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Monitor {
-    pub(crate) socket: Socket,
-    /// Whether it speaks QMP rather than the human monitor's commands.
-    pub(crate) is_qmp: bool,
-}
 
 /// A connection whose reads share a deadline and a size limit.
 pub(crate) struct Connection {
@@ -212,6 +206,7 @@ mod tests {
     use std::os::{fd::OwnedFd, unix::net::UnixStream};
 
     use super::*;
+    use crate::channel::Socket;
 
     fn status(output: &str, timeout: Duration) -> Result<(State, String), Error> {
         let (ours, mut theirs) = UnixStream::pair().unwrap();

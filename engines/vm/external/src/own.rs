@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{Disk, Error, Guest, Interface, Manager, Problem, State, firecracker, scan::QUERY_TIMEOUT, socket};
+use crate::{Disk, Error, Guest, Interface, Manager, Problem, State, depth::QUERY_TIMEOUT, firecracker, socket};
 
 impl Guest {
     /// Creates the description of one of our own VMs from its state.

@@ -12,11 +12,11 @@ use std::{
 
 use qd_os::process::{Field, Stat, numbered_entries, pids};
 
-use crate::{Guest, Manager, files};
+use crate::{Manager, files};
 
 /// The start of the `-name` of a QEMU that emulates one of Quarterdeck's own VMs. The VM's name follows.
 pub const OWN_GUEST_PREFIX: &str = "quarterdeck-vm:";
-const MS_PER_TICK: u64 = 10;
+pub(crate) const MS_PER_TICK: u64 = 10;
 /// The number of scans that check a new process, because it may not have executed its program yet.
 const NEW_PROCESS_CHECKS: u8 = 3;
 /// An unnamed thread is not taken for a vCPU if the busiest has run this many times longer.
@@ -40,8 +40,8 @@ pub(crate) struct Process {
     pub(crate) args: Arc<[String]>,
     pub(crate) read_at: Option<Instant>,
     name: String,
-    cpu_ticks: u64,
-    resident_pages: u64,
+    pub(crate) cpu_ticks: u64,
+    pub(crate) resident_pages: u64,
 }
 
 pub(crate) fn arguments(pid: u32) -> Vec<String> {
@@ -249,17 +249,6 @@ impl Process {
         let least = all.iter().max()? / MAX_VCPU_TIME_RATIO;
         all.retain(|time| *time >= least);
         named.or(Some(all.iter().sum())).filter(|time| *time > 0)
-    }
-
-    /// Makes this the guest's process.
-    pub(crate) fn assign_to(self, guest: &mut Guest) {
-        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        let now_ms = (now.tv_sec * 1000 + now.tv_nsec / 1_000_000).unsigned_abs();
-        (guest.pid, guest.run) = (Some(self.pid), Some(self.start_ticks));
-        guest.uptime_ms = Some(now_ms.saturating_sub(self.start_ticks * MS_PER_TICK));
-        guest.cpu_time_ms = Some(self.cpu_ticks * MS_PER_TICK);
-        guest.resident_bytes = Some(self.resident_pages * rustix::param::page_size() as u64);
-        guest.access.process = Some(self);
     }
 }
 

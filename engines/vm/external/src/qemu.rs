@@ -3,7 +3,11 @@
 use serde_json::Value;
 
 use crate::{
-    Disk, Guest, Interface, console::Serial, files, monitor::Monitor, process::Process, setup::Setup, socket::Socket,
+    Disk, Guest, Interface,
+    channel::{Monitor, Serial, Socket},
+    files,
+    process::Process,
+    setup::Setup,
 };
 
 const DEFAULT_MEMORY_MIB: u64 = 128;

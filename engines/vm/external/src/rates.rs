@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Guest, Interface, State, monitor::Connection, scan::QUERY_TIMEOUT};
+use crate::{Guest, Interface, State, depth::QUERY_TIMEOUT, monitor::Connection};
 
 /// The time between samples after the first two. Each runs virsh or occupies a monitor.
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -15,10 +15,12 @@ use crate::{
     Change, Error, Examination, Guest, Inventory, Manager, Operation, Problem, State,
     boots::ConsoleLog,
     checks::{Machine, Neighbour},
+    depth::{ALL_MANAGERS, Depth, QUERY_TIMEOUT},
+    disk_usage,
     files::{self, FileCache, RemoteMounts},
     firecracker,
     libvirt::Libvirt,
-    model::STOPPED_BY_SIGNAL,
+    model::{STOPPED_BY_SIGNAL, StorageFault},
     monitor::{self, Availability, Connection},
     network,
     process::{Process, ProcessFinder},
@@ -26,10 +28,9 @@ use crate::{
     rates::IoMeter,
     seen,
     socket::Client,
-    storage::{self, StorageFault},
+    storage,
 };
 
-pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A manager is queried at the first interval while the vCPUs' activity contradicts its last response, and otherwise at
 /// the second. Each query occupies QEMU's monitor, or adds lines to Firecracker's log.
 const MIN_QUERY_INTERVAL: Duration = Duration::from_secs(3);
@@ -47,30 +48,6 @@ const MIN_CPU_WINDOW: Duration = Duration::from_millis(200);
 const MAX_CRASH_AGE: Duration = Duration::from_secs(24 * 3600);
 /// The end of a console log that is read. It holds several boots of Linux.
 const CONSOLE_BYTES: u64 = 256 << 10;
-
-/// The sources that a scan may use.
-#[derive(Clone, Copy)]
-pub(crate) enum Depth<'a> {
-    Files,
-    /// Also virsh, monitors and APIs. The function gets the peer's name before each query, and may forbid it.
-    Managers(&'a dyn Fn(&str) -> bool),
-}
-
-const ALL_MANAGERS: Depth<'static> = Depth::Managers(&|_| true);
-
-impl Depth<'_> {
-    fn has_managers(self) -> bool {
-        matches!(self, Self::Managers(_))
-    }
-
-    fn permits(self, guest: &Guest) -> bool {
-        match self {
-            Self::Files => false,
-            Self::Managers(permit) if guest.manager.is_libvirt() => permit("libvirt"),
-            Self::Managers(permit) => permit(&format!("the manager of guest {}", guest.name)),
-        }
-    }
-}
 
 /// The memory of a guest without libvirt between scans.
 #[derive(Debug)]
@@ -333,7 +310,7 @@ impl Scanner {
         for process in processes {
             let key = (process.pid, process.start_ticks);
             let mut entry = known.remove(&key).unwrap_or_else(|| Standalone::new(&process));
-            process.clone().assign_to(&mut entry.guest);
+            entry.guest.set_process(process.clone());
             self.neighbours.extend(Neighbour::list(&entry.guest));
             if is_wanted(&entry.guest) {
                 entry.update(&process, depth);
@@ -416,7 +393,7 @@ impl Scanner {
             let disks = guest.disks.iter_mut().flatten();
             disks
                 .filter(|it| it.path.starts_with('/') && self.mounts.responds(&it.path))
-                .for_each(files::measure);
+                .for_each(disk_usage::measure);
         }
         if is_stalled && guest.full_disk().is_some() {
             guest.problem = Some(Problem::Stalled);

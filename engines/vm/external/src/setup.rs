@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use roxmltree::Node;
 
-use crate::domain::{attribute, child, text};
+use crate::xml::{attribute, child, text};
 
 /// The host's side of a network interface.
 #[derive(Debug, Clone, Default)]

@@ -2,7 +2,6 @@
 
 use std::{
     collections::HashSet,
-    fmt,
     fs::File,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream},
@@ -21,26 +20,11 @@ use rustix::net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use crate::{
     Error,
+    channel::Socket,
     process::{self, Process},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Socket {
-    /// The path, as the process has bound it.
-    Unix(String),
-    Tcp(u16),
-}
-
-impl fmt::Display for Socket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unix(path) => f.write_str(path),
-            Self::Tcp(port) => write!(f, "TCP port {port}"),
-        }
-    }
-}
 
 /// A connection to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

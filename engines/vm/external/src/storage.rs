@@ -1,14 +1,6 @@
 //! The causes of storage faults: the disk that failed, and the process that locks an image.
 
-use serde::{Deserialize, Serialize};
-
-use crate::{Guest, files, monitor::Connection, process, qemu, scan::QUERY_TIMEOUT};
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StorageFault {
-    Request { disk: String, is_full: bool },
-    Lock { image: String, holder: Option<String> },
-}
+use crate::{Guest, depth::QUERY_TIMEOUT, files, model::StorageFault, monitor::Connection, process, qemu};
 
 /// Returns the first failed disk and its status in the output of `info block`.
 fn failed_drive(output: &str) -> Option<(&str, &str)> {

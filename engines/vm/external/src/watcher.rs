@@ -4,7 +4,7 @@ use qd_core::Severity;
 use qd_diagnosis::{Basis, Condition, Entity, Link, text};
 
 use crate::{
-    Disk, FileSystem, Guest, Manager, Problem, Scanner, State, process::Process, scan::Depth, storage::StorageFault,
+    Disk, FileSystem, Guest, Manager, Problem, Scanner, State, depth::Depth, model::StorageFault, process::Process,
 };
 
 /// A file system with less free space counts as full, because a failed write can leave a few clusters.

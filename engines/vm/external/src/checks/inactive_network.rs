@@ -12,9 +12,8 @@ use roxmltree::{Document, Node};
 
 use super::{Machine, host::port_holder, start::Obstacle};
 use crate::{
-    Guest,
-    domain::{attribute, child},
-    exit, files,
+    Guest, exit, files,
+    xml::{attribute, child},
 };
 
 const DNS_PORT: u16 = 53;

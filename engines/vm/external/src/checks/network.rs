@@ -17,11 +17,10 @@ use roxmltree::Document;
 
 use super::{Examiner, Machine, Rule, inactive_network, start::Obstacle};
 use crate::{
-    Guest, Interface, Manager, State,
-    domain::{attribute, child},
-    files, network,
+    Guest, Interface, Manager, State, files, network,
     process::{Process, has_foreign_network},
     setup::Attachment,
+    xml::{attribute, child},
 };
 
 const NO_NETWORK: Rule = Rule {

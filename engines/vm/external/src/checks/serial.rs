@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags};
 use super::{Examiner, Rule, start::Obstacle};
 use crate::{
     Guest,
-    console::Serial,
+    channel::Serial,
     files,
     process::{self, Process},
     qemu,

@@ -11,7 +11,7 @@ use super::{Examiner, Machine, Rule, disks, helpers, host, network, state};
 use crate::{
     Guest, Manager,
     exit::{self, LastExit},
-    storage::StorageFault,
+    model::StorageFault,
 };
 
 const START_FAILED: Rule = Rule {
