@@ -1,68 +1,21 @@
 //! Operations on single objects.
 
-use std::sync::Arc;
-
-use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, current_containers, percent_encode};
+use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, current_containers};
 use serde_json::{Value, json};
 
 use crate::{
-    Catalog, Change, ChangePlan, DeletionPlan, Description, Drain, DrainedPod, Error, ObjectName, Resource, Revision,
-    Scope, SecretEntry, Target, change, deletion, describe,
+    Catalog, Change, ChangePlan, DeletionPlan, Description, Drain, DrainedPod, Error, Resource, Revision, Scope,
+    SecretEntry, Target, change, deletion, describe,
     discovery::{self, array, text},
-    drain, helm, rollout, secret,
+    drain, helm,
+    object::ObjectRef,
+    rollout, secret,
+    selector::selector_text,
 };
 
 /// Each stream holds a connection to the server and to a kubelet.
 const MAX_LOG_STREAMS: usize = 50;
 const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
-
-/// The identity of an object. A later object with the same name is a different one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObjectRef {
-    /// The context in which it was listed.
-    pub context: String,
-    /// Its kind.
-    pub resource: Arc<Resource>,
-    /// Its namespace; empty for a cluster-wide object.
-    pub namespace: String,
-    /// Its name.
-    pub name: String,
-    /// Its UID.
-    pub uid: String,
-}
-
-impl ObjectRef {
-    /// Returns `KIND/NAME`, such as `pod/web-0`.
-    pub fn label(&self) -> String {
-        format!("{}/{}", self.resource.kind.to_lowercase(), self.name)
-    }
-
-    /// Returns the name that findings give it.
-    pub fn object_name(&self) -> ObjectName {
-        ObjectName::new(&self.resource.kind, &self.namespace, &self.name)
-    }
-
-    /// Returns its path in the API.
-    pub fn path(&self) -> String {
-        format!("{}/{}", self.resource.path(&self.namespace), percent_encode(&self.name))
-    }
-
-    fn replaced(&self) -> Error {
-        Error::Unavailable(format!(
-            "{} was replaced by another object with the same name",
-            self.label()
-        ))
-    }
-
-    pub(crate) async fn read(&self, client: &Client) -> Result<Value, Error> {
-        let object = client.get(&self.path()).await?;
-        if text(&object["metadata"]["uid"]) == self.uid {
-            Ok(object)
-        } else {
-            Err(self.replaced())
-        }
-    }
-}
 
 /// The containers whose logs are opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -323,28 +276,6 @@ pub(crate) fn pods_of(owner: &ObjectRef, object: &Value) -> Result<Target, Error
         }
     }
     Ok(pods)
-}
-
-/// Formats a `LabelSelector`, or the plain map of a Service or ReplicationController.
-pub(crate) fn selector_text(selector: &Value) -> String {
-    let labels = selector["matchLabels"]
-        .as_object()
-        .or(selector.as_object())
-        .into_iter()
-        .flatten();
-    let mut terms = Vec::from_iter(labels.filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?))));
-    for expression in array(&selector["matchExpressions"]) {
-        let (key, values) = (
-            text(&expression["key"]),
-            Vec::from_iter(array(&expression["values"]).iter().map(text)),
-        );
-        terms.push(match text(&expression["operator"]) {
-            "Exists" => key.to_owned(),
-            "DoesNotExist" => format!("!{key}"),
-            operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
-        });
-    }
-    terms.join(",")
 }
 
 async fn log_paths(

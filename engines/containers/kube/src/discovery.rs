@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt;
-use qd_kube_client::{Client, Error as ClientError, ListQuery, percent_encode};
+use qd_kube_client::{Client, Error as ClientError, percent_encode};
 use serde_json::Value;
 
-use crate::{Error, table::RawRow};
+use crate::Error;
 
 /// Servers before 1.30 ignore the first type and list only the groups.
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
@@ -181,14 +181,6 @@ impl Discovery {
     }
 }
 
-pub(crate) fn failure_note(groups: &[String]) -> String {
-    if groups.is_empty() {
-        String::new()
-    } else {
-        format!("; these APIs are unavailable: {}", groups.join(", "))
-    }
-}
-
 /// Returns the elements of an array, or none for any other value.
 pub(crate) fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
@@ -241,13 +233,4 @@ async fn read_group(client: &Client, group: &Value, version: &Value) -> (String,
     let (group, version) = (text(&group["name"]), text(&version["version"]));
     let response = tokio::time::timeout(GROUP_TIMEOUT, client.get(&group_path(group, version))).await;
     (group.to_owned(), version.to_owned(), response.ok().and_then(Result::ok))
-}
-
-pub(crate) async fn list_namespaces(client: &Client) -> Option<Vec<String>> {
-    let query = ListQuery {
-        table: true,
-        ..ListQuery::new("/api/v1/namespaces")
-    };
-    let rows = client.list::<RawRow>(&query).await.ok()?.items;
-    Some(rows.into_iter().map(|row| row.object.metadata.name).collect())
 }

@@ -10,10 +10,9 @@ use tokio::{
 };
 
 use crate::{
-    BudgetCheck, Error, ObjectRef,
-    actions::selector_text,
-    budget,
+    BudgetCheck, Error, ObjectRef, budget,
     discovery::{array, text},
+    selector::selector_text,
 };
 
 const EVICTION_RETRY: Duration = Duration::from_secs(5);

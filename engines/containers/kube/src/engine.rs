@@ -11,116 +11,18 @@ use tokio::{task::JoinSet, time};
 use crate::{
     Catalog, Error, Event, ObjectRef, Operation, Reply, Resource, Table, actions, discovery,
     events::{self, EventTracker},
-    health,
-    helm::{self, HELM_RELEASES, ReleaseIndex},
+    helm::ReleaseIndex,
+    metrics::UsagePoller,
+    scope::Scope,
+    snapshot::{Outage, Snapshot},
     table::RawRow,
-    usage::{Sample, UsagePoller},
+    target::Target,
+    usage::Sample,
 };
 
 /// The least time between two snapshots that only change rows.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 const DISCOVERY_RETRY: Duration = Duration::from_secs(15);
-
-/// The namespaces to list.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Scope {
-    /// The context's namespace. The engine replaces it by its name.
-    #[default]
-    Context,
-    /// All namespaces.
-    All,
-    /// One namespace.
-    Namespace(String),
-}
-
-impl Scope {
-    /// Parses a namespace's name, or `all`.
-    pub fn parse(text: &str) -> Result<Scope, Error> {
-        let is_valid = text.len() <= 63 && text.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-'));
-        match text {
-            "" => Ok(Scope::Context),
-            "all" => Ok(Scope::All),
-            _ if is_valid => Ok(Scope::Namespace(text.to_owned())),
-            _ => Err(Error::Unavailable(format!(
-                "invalid namespace `{}`: expected up to 63 lower-case letters, digits or hyphens",
-                text.escape_debug()
-            ))),
-        }
-    }
-
-    /// Returns the namespace's name, or an empty text for the other scopes.
-    pub fn name(&self) -> &str {
-        if let Scope::Namespace(name) = self { name } else { "" }
-    }
-}
-
-/// The objects to show. The default is the pods of the context's namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// A kind's plural, singular or short name, optionally with its group, or [`HELM_RELEASES`].
-    pub resource: String,
-    /// The namespaces.
-    pub scope: Scope,
-    /// A label selector; empty for none.
-    pub selector: String,
-    /// Selects the pods of this node.
-    pub node: Option<String>,
-    /// The object that the selectors came from, for display.
-    pub owner: Option<String>,
-}
-
-impl Default for Target {
-    fn default() -> Target {
-        Target {
-            resource: "pods".to_owned(),
-            scope: Scope::Context,
-            selector: String::new(),
-            node: None,
-            owner: None,
-        }
-    }
-}
-
-impl Target {
-    pub(crate) fn query(&self, resource: &Resource, table: bool) -> ListQuery {
-        if resource.is_helm_release() {
-            return helm::query(self.scope.name(), &self.selector);
-        }
-        let mut path = resource.path(self.scope.name());
-        // The cells of events have only rounded times, which would not order them.
-        if table && (health::needs_status(resource) || resource.is_events()) {
-            path.push_str("?includeObject=Object");
-        }
-        ListQuery {
-            path,
-            label_selector: self.selector.clone(),
-            field_selector: self
-                .node
-                .as_ref()
-                .map(|node| format!("spec.nodeName={node}"))
-                .unwrap_or_default(),
-            table,
-        }
-    }
-
-    fn resolve(&self, catalog: &Catalog) -> Result<Arc<Resource>, Error> {
-        if self.resource == HELM_RELEASES {
-            return Ok(Arc::new(Resource::helm_releases()));
-        }
-        catalog.resolve(&self.resource)
-    }
-
-    fn pin_scope(&mut self, client: &Client) {
-        if self.scope == Scope::Context {
-            self.scope = Scope::Namespace(client.namespace().to_owned());
-        }
-    }
-
-    fn table(&self, client: &Client, resource: Arc<Resource>, list: qd_kube_client::List<RawRow>) -> Table {
-        let has_namespace = resource.is_namespaced && self.scope == Scope::All;
-        Table::new(client, resource, list, has_namespace)
-    }
-}
 
 /// Lists `target` once.
 pub async fn fetch_table(client: &Client, target: &Target) -> Result<Table, Error> {
@@ -146,36 +48,6 @@ pub struct KubeConfig {
     pub target: Target,
     /// Refuses every change, and every use of kubectl on an object.
     pub read_only: bool,
-}
-
-/// The reason why the table is missing or stale.
-#[derive(Debug, Clone)]
-pub struct Outage {
-    /// The latest error.
-    pub error: Error,
-    /// When the first one occurred.
-    pub since: Timestamp,
-    /// When the next attempt starts; `None` if only [`Command::Reconnect`] makes one.
-    pub retry_at: Option<Timestamp>,
-}
-
-/// The engine's state. All its parts belong to the same context.
-#[derive(Debug, Clone, Default)]
-pub struct Snapshot {
-    /// The pinned context; `None` until it is known.
-    pub context: Option<String>,
-    /// All contexts of the kubeconfig.
-    pub contexts: Vec<String>,
-    /// The objects that are shown.
-    pub target: Target,
-    /// Their rows; `None` until they have been listed.
-    pub table: Option<Arc<Table>>,
-    /// Set while the table is not being updated.
-    pub outage: Option<Outage>,
-    /// The cluster's kinds and namespaces; empty until they are discovered.
-    pub catalog: Arc<Catalog>,
-    /// Whether the user may not list events, so that none become records.
-    pub lacks_events: bool,
 }
 
 /// A command of a [`KubeEngine`]. Its effect on the snapshot is published before its reply.
@@ -400,7 +272,7 @@ impl Viewer {
             time::sleep(delay).await;
             let catalog = discovery::discover(&client).await?;
             Ok(Catalog {
-                namespaces: discovery::list_namespaces(&client).await,
+                namespaces: list_namespaces(&client).await,
                 ..catalog
             })
         });
@@ -512,4 +384,13 @@ impl Viewer {
         }
         false
     }
+}
+
+async fn list_namespaces(client: &Client) -> Option<Vec<String>> {
+    let query = ListQuery {
+        table: true,
+        ..ListQuery::new("/api/v1/namespaces")
+    };
+    let rows = client.list::<RawRow>(&query).await.ok()?.items;
+    Some(rows.into_iter().map(|row| row.object.metadata.name).collect())
 }

@@ -9,11 +9,7 @@ use qd_core::{Instant, Record, Schema, Severity, SourceId, Timestamp, filter::Fi
 use qd_kube_client::WatchEvent;
 use serde::Deserialize;
 
-use crate::{
-    Resource,
-    age::parse_time,
-    table::{Metadata, nullable},
-};
+use crate::{Resource, age::parse_time, json::nullable, metadata::Metadata};
 
 impl Resource {
     /// Returns whether its objects are the cluster's events, in either of their two APIs.

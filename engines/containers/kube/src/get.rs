@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    Catalog, Error, ObjectRef, Resource, Scope, Table, Target, describe, discovery, fetch_table, table::RawRow, usage,
+    Catalog, Error, ObjectRef, Resource, Scope, Table, Target, column::Measure, describe, discovery, fetch_table,
+    metrics, table::RawRow,
 };
 
 const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
@@ -195,15 +196,15 @@ pub fn fetch_usage<'a>(client: &'a Client, selection: &'a Selection) -> BoxFutur
     Box::pin(async move {
         let mut listing = fetch_selection(client, selection).await?;
         for table in &mut listing.tables {
-            if usage::Measure::columns(&table.resource).is_empty() {
+            if Measure::columns(&table.resource).is_empty() {
                 return Err(Error::Unavailable("only pods and nodes have metrics".to_owned()));
             }
             let metrics = Resource {
-                group: usage::GROUP.to_owned(),
+                group: metrics::GROUP.to_owned(),
                 version: "v1beta1".to_owned(),
                 ..Resource::clone(&table.resource)
             };
-            let sample = usage::sample(client, &selection.target(client), table, &metrics, false).await;
+            let sample = metrics::sample(client, &selection.target(client), table, &metrics, false).await;
             let sample = sample.map_err(|error| Error::Unavailable(format!("cannot read the metrics API: {error}")))?;
             table.expect_usage(None);
             table.set_usage(Ok(sample));

@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use crate::{
     Description, Error, Fact, ObjectRef, Resource,
     age::{self, format_age},
-    table::{Metadata, RawRow, nullable},
+    json::nullable,
+    metadata::Metadata,
+    table::RawRow,
 };
 
 /// The name by which a [`Target`](crate::Target) selects Helm's releases.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer};
 
-use crate::table::nullable;
+use crate::json::nullable;
 
 const MEBIBYTE: f64 = 1_048_576.0;
 

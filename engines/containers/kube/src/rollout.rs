@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     Error, ObjectRef, Resource,
-    actions::selector_text,
     age::parse_time,
     discovery::{array, text},
+    selector::selector_text,
 };
 
 pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";

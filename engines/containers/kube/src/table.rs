@@ -8,26 +8,24 @@ use qd_core::{
     filter::{FieldType, TextSearch},
 };
 use qd_kube_client::{Client, ClusterRef, Error as ClientError, List, TableColumn};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
     ObjectRef, Resource, Row, RowFields, RowHealth, UsageState,
     age::{self, format_age, parse_age},
+    column::{Column, ColumnType, Measure},
     health,
     helm::{self, Release},
+    json::nullable,
+    metadata::Metadata,
     row::Cell,
-    usage::{Measure, Sample, Usage},
-    workload::{self, Owner, OwnerLabels},
+    usage::{Sample, Usage},
+    workload,
 };
 
 /// The allowed difference between the server's age of an object and ours, for latency and clock skew.
 const AGE_TOLERANCE: Duration = Duration::from_secs(5);
-
-/// Reads null as the default, as Go does. Aggregated API servers send it for empty fields.
-pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D) -> Result<T, D::Error> {
-    Option::<T>::deserialize(input).map(Option::unwrap_or_default)
-}
 
 /// The statuses of pods that filters accept even while no pod has them.
 const POD_STATUSES: &str = "Running Pending Completed Succeeded Failed Error Unknown Terminating CrashLoopBackOff \
@@ -82,111 +80,6 @@ impl RawObject {
         let in_series = self.series.as_ref().map(|series| &series["lastObservedTime"]);
         let times = [in_series, self.last_timestamp.as_deref(), self.event_time.as_deref()];
         times.into_iter().find_map(|time| age::parse_time(time?.as_str()?))
-    }
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Metadata {
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) name: String,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) namespace: String,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) uid: String,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) resource_version: String,
-    pub(crate) creation_timestamp: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) generation: i64,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) labels: OwnerLabels,
-    #[serde(deserialize_with = "nullable")]
-    pub(crate) owner_references: Vec<Owner>,
-}
-
-/// The meaning of a column's cells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ColumnType {
-    /// Any text.
-    Text,
-    /// A number.
-    Number,
-    /// `1/2`, whose value is the fraction.
-    Ratio,
-    /// `3 (5m ago)`, whose value is the count.
-    Restarts,
-    /// A duration, which usually advances with time.
-    Age,
-    /// CPU usage such as `250m`, whose value is in millicores.
-    Cpu,
-    /// Memory usage such as `64Mi`, whose value is in bytes.
-    Memory,
-    /// Usage as a share of a request or limit, such as `85%`.
-    Percent,
-}
-
-/// A column of a [`Table`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Column {
-    /// The server's heading, in lower case.
-    pub title: String,
-    /// The name in filters and JSON, such as `last_seen`.
-    pub field: String,
-    /// The meaning of its cells.
-    pub column_type: ColumnType,
-    /// Whether kubectl shows it only with `-o wide`. Such columns come last.
-    pub is_wide: bool,
-    /// The index among the server's cells; `None` for the namespace and for usage.
-    source: Option<usize>,
-    measure: Option<Measure>,
-}
-
-impl Column {
-    /// Returns whether it comes from the metrics API.
-    pub fn is_usage(&self) -> bool {
-        self.measure.is_some()
-    }
-
-    fn for_usage(&(title, measure): &(&str, Measure)) -> Column {
-        let column_type = measure.column_type();
-        Column {
-            title: title.to_owned(),
-            field: title.replace('/', "_"),
-            column_type,
-            is_wide: column_type == ColumnType::Percent,
-            source: None,
-            measure: Some(measure),
-        }
-    }
-
-    /// Returns whether a custom kind prints a `health` of its own. Filters match both that and the [`RowHealth`].
-    fn is_own_health(&self) -> bool {
-        self.field == "health" && self.column_type == ColumnType::Text
-    }
-
-    fn new(definition: &TableColumn, source: Option<usize>, resource: &Resource) -> Column {
-        let (title, is_built_in) = (definition.name.to_lowercase(), resource.is_built_in());
-        let column_type = match (&*title, &*definition.data_type) {
-            (_, "integer" | "number") => ColumnType::Number,
-            ("age", _) | (_, "date") => ColumnType::Age,
-            ("last seen" | "first seen", _) if resource.name == "events" => ColumnType::Age,
-            ("last schedule" | "duration", _) if is_built_in => ColumnType::Age,
-            ("ready" | "completions", _) if is_built_in => ColumnType::Ratio,
-            ("restarts", _) if is_built_in => ColumnType::Restarts,
-            _ => ColumnType::Text,
-        };
-        let field = title
-            .replace("(s)", "s")
-            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        Column {
-            title,
-            field,
-            column_type,
-            is_wide: definition.priority > 0,
-            source,
-            measure: None,
-        }
     }
 }
 

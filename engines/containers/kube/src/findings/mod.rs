@@ -48,14 +48,12 @@ mod warnings;
 mod work;
 mod workloads;
 
-use std::fmt;
-
 use futures::future::BoxFuture;
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Verdict, Window};
 use qd_kube_client::Client;
 
-use crate::{Error, Scope, age};
+use crate::{Error, Scope, age, object::ObjectName};
 use activity::Activity;
 pub(crate) use advice::{Command, catalog_step};
 use causes::Analysis;
@@ -69,33 +67,6 @@ pub use rules::RULES;
 pub(crate) use rules::Trait;
 pub(crate) use settings::Settings;
 pub(crate) use work::{RecentChange, repeats};
-
-/// The kind, namespace and name of an object, which need not exist. It is displayed as `deployment/web`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ObjectName {
-    /// The kind in lower case, such as `deployment`.
-    pub kind: String,
-    /// The namespace; empty for a cluster-wide object.
-    pub namespace: String,
-    /// The name.
-    pub name: String,
-}
-
-impl ObjectName {
-    pub(crate) fn new(kind: &str, namespace: &str, name: &str) -> ObjectName {
-        ObjectName {
-            kind: kind.to_lowercase(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-        }
-    }
-}
-
-impl fmt::Display for ObjectName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.kind, self.name)
-    }
-}
 
 /// One cause of problems. Its texts are redacted, and may contain control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]

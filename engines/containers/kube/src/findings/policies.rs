@@ -18,9 +18,9 @@ use super::{
     workloads,
 };
 use crate::{
-    actions::selector_text,
     budget::selects,
     discovery::{array, text},
+    selector::selector_text,
 };
 
 const RULE: &str = "network-policy";

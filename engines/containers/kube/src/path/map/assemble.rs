@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::{CallMap, MapNode, NodeHealth, PodCounts};
 use crate::{
     ObjectName,
-    actions::selector_text,
     discovery::text,
     path::{
         calls,
@@ -18,6 +17,7 @@ use crate::{
         routes::Route,
         survey::Problem,
     },
+    selector::selector_text,
     workload::desired_pods,
 };
 
