@@ -8,7 +8,7 @@ use std::{
 
 use qd_host_model::{Interval, Process, ProcessId};
 
-use crate::observation::{ancestors, start_time};
+use crate::processes::{ancestors, start_time};
 
 /// The seconds that a mean rate covers: three samples, with room for jitter.
 pub(crate) const WINDOW: f64 = 2.5;

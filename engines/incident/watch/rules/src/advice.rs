@@ -9,7 +9,7 @@ use qd_os::text::shell_quote;
 
 use crate::{
     observation::Observation,
-    outage::{LONG_QUOTE, quote},
+    quotes::{LONG_QUOTE, quote},
     remedy,
 };
 

@@ -6,7 +6,11 @@ use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Condition, Detail, ProcessName};
 use qd_host_model::{Change, ChangeKind, Culprit, Sample, related_changes};
 
-use crate::{advice, observation::Observation, outage::table::REPLACED_PROGRAM, table::CRASH_LOOP};
+use crate::{
+    advice,
+    observation::Observation,
+    table::{CRASH_LOOP, outage::REPLACED_PROGRAM},
+};
 
 /// The labels that hold the fields of a finding.
 pub(crate) const SUBJECT_LABEL: &str = "subject";

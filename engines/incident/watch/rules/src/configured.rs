@@ -7,10 +7,7 @@ use qd_diagnosis::{Call, Condition, Detail, Endpoint, Entity, EntityKind, Fact, 
 use qd_host_model::{Process, SocketState, evidence::Inventory, is_runtime};
 use qd_services::bound_endpoint;
 
-use crate::{
-    observation::{Context, process_name},
-    tracker::Tracker,
-};
+use crate::{context::Context, processes::process_name, tracker::Tracker};
 
 /// The age of a setting is unknown.
 fn timeless(entity: &Entity, detail: Detail) -> Arc<Fact> {

@@ -8,9 +8,11 @@ use qd_host_model::{Cgroup, CpuTimes, Process};
 
 use crate::{
     activity::{Activity, Run, Step, WINDOW},
-    observation::{Context, Observation, dominant, label, seconds, start_time},
-    system::victims,
+    context::Context,
+    observation::{Observation, dominant, seconds},
+    processes::{label, start_time},
     table::{CPU_HOG, CPU_STEAL, CPU_THROTTLED},
+    victims,
 };
 
 /// The busy share, in percent of all CPUs, from which a hog cannot get a whole CPU.

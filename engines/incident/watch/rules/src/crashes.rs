@@ -12,7 +12,9 @@ use qd_host_model::{Culprit, Process, ProcessExit, Sample};
 use self::{units::UnitFailures, verdict::Verdict};
 use crate::{
     containers::is_runtime_helper,
-    observation::{Context, Observation, is_shell, label, seconds, start_time},
+    context::Context,
+    observation::{Observation, seconds},
+    processes::{is_shell, label, signal_name, start_time},
     table::CRASH_LOOP,
 };
 
@@ -381,24 +383,6 @@ fn innermost_failure<'a>(earlier: &'a [ProcessExit], exit: &ProcessExit) -> Opti
     let index = earlier.iter().rposition(|child| child.ppid == Some(exit.pid))?;
     let child = &earlier[index];
     (status(child) == status(exit)).then(|| innermost_failure(&earlier[..index], child).unwrap_or(child))
-}
-
-pub(crate) fn signal_name(signal: i32) -> String {
-    let name = match signal {
-        2 => "SIGINT",
-        3 => "SIGQUIT",
-        4 => "SIGILL",
-        5 => "SIGTRAP",
-        6 => "SIGABRT",
-        7 => "SIGBUS",
-        8 => "SIGFPE",
-        9 => "SIGKILL",
-        11 => "SIGSEGV",
-        15 => "SIGTERM",
-        31 => "SIGSYS",
-        _ => return format!("signal {signal}"),
-    };
-    name.to_owned()
 }
 
 fn outcome(exit: &ProcessExit) -> String {

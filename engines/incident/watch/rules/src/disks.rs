@@ -8,9 +8,11 @@ use qd_host_model::Disk;
 
 use crate::{
     activity::{Activity, Run, Step, WINDOW},
-    observation::{Context, MIB, Observation, bytes, dominant, label, seconds},
-    system::victims,
+    context::Context,
+    observation::{MIB, Observation, bytes, dominant, seconds},
+    processes::label,
     table::{DISK_LATENCY, HEAVY_WRITER, MOUNT_UNRESPONSIVE},
+    victims,
 };
 
 /// The share of time, in percent, from which a disk with requests is saturated.

@@ -7,7 +7,7 @@ use qd_host_model::{Process, container_id, short_container_id};
 pub use qd_services::service_entity;
 use qd_services::{container_entity, display_name};
 
-use crate::observation::{Context, Observation};
+use crate::{context::Context, observation::Observation};
 
 const MAX_CGROUP_CHARS: usize = 28;
 

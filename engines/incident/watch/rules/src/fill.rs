@@ -8,7 +8,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use qd_core::Bytes;
 use qd_host_model::{Filesystem, FilesystemUsage, Process, ProcessId, Sample};
 
-use crate::observation::{Context, Observation, ancestors, dominant, is_shell, is_within, label, start_time};
+use crate::{
+    context::Context,
+    observation::{Observation, dominant, is_within},
+    processes::{ancestors, is_shell, label, start_time},
+};
 
 const MAX_CONTRIBUTORS: usize = 8;
 /// A process that started less than this many seconds ago may be one of many children of a loop.

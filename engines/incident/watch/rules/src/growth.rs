@@ -7,7 +7,7 @@ use std::{
 
 use qd_host_model::{Process, ProcessId, Sample, details::SampleDetails};
 
-use crate::observation::{Context, start_time};
+use crate::{context::Context, processes::start_time};
 
 const MAX_SERIES: usize = 1024;
 /// The windows in which growth is measured, in seconds. Growth in large steps is steady only in a longer one.

@@ -10,6 +10,7 @@ mod advice;
 mod conditions;
 mod configured;
 mod containers;
+mod context;
 mod cpu;
 mod crashes;
 mod disks;
@@ -25,6 +26,8 @@ mod observation;
 mod observer;
 mod oom;
 mod outage;
+mod processes;
+mod quotes;
 pub mod remedy;
 mod reported;
 mod slowness;
@@ -33,6 +36,7 @@ mod stores;
 mod system;
 mod table;
 mod tracker;
+mod victims;
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,11 +44,12 @@ use qd_diagnosis::{Fact, IncidentTracker, Report, Window, diagnose};
 use qd_host_model::{Finding, FindingEvent, Interval, Sample, evidence::Evidence};
 
 use activity::Activities;
+use context::Context;
 pub use entities::service_entity;
 use findings::Findings;
 pub use findings::{finding_from, findings_from};
-use observation::Context;
-pub use outage::{ExitExplanation, explain_exit, gist, quote, quote_error};
+pub use outage::{ExitExplanation, explain_exit};
+pub use quotes::{gist, quote, quote_error};
 pub use slowness::traffic;
 pub use table::{RULES, Rule};
 use tracker::Tracker;
@@ -65,7 +70,7 @@ pub struct Detector {
     oom_kills: oom::OomKills,
     outages: outage::Outages,
     tracker: Tracker,
-    reported: reported::ReportedFacts,
+    reported: context::ReportedFacts,
     incidents: IncidentTracker,
     findings: Findings,
     /// Kept while they are equal, so that history sees no change.

@@ -1,61 +1,16 @@
 //! Turns the lifecycle of a unit or container into an observation.
 
-use std::time::Duration;
-
 use qd_core::Severity;
 use qd_diagnosis::{Detail, Entity, EntityKind, Lifecycle, OutageKind, Role, Text, text};
 
 use crate::{
-    crashes::signal_name,
-    observation::{Context, Observation},
-    table::{CRASH_LOOP, DEFAULTS, Rule, UNIT_FAILED},
-};
-
-pub(crate) static UNIT_STOPPED: Rule = Rule {
-    name: "unit-stopped",
-    description: "A systemd service is stopped, and its callers fail",
-    unit: "units",
-    onset: Duration::ZERO,
-    advice: "Find out why it was stopped, and start it.",
-    ..DEFAULTS
-};
-
-pub(crate) static SERVICE_DOWN: Rule = Rule {
-    name: "service-down",
-    description: "A supervised program has failed, or a server has ended and its callers fail",
-    severity: Severity::Error,
-    unit: "services",
-    onset: Duration::ZERO,
-    advice: "Its last lines have the reason.",
-    ..DEFAULTS
-};
-
-pub(crate) static CONTAINER_DOWN: Rule = Rule {
-    name: "container-down",
-    description: "A container that should run has failed or cannot start, or is stopped while its callers fail",
-    severity: Severity::Error,
-    unit: "containers",
-    onset: Duration::ZERO,
-    advice: "Its last lines have the reason.",
-    ..DEFAULTS
-};
-
-pub(crate) static CONTAINER_UNHEALTHY: Rule = Rule {
-    name: "container-unhealthy",
-    description: "A container fails its health check",
-    unit: "containers",
-    onset: Duration::ZERO,
-    advice: "Compare the check with what the container serves.",
-    ..DEFAULTS
-};
-
-pub(crate) static CONTAINER_NETWORK: Rule = Rule {
-    name: "container-network",
-    description: "A container is called on a network, address or port on which it does not listen",
-    unit: "containers",
-    onset: Duration::ZERO,
-    advice: "Correct the caller's address, or the container's networks.",
-    ..DEFAULTS
+    context::Context,
+    observation::Observation,
+    processes::signal_name,
+    table::{
+        CRASH_LOOP, UNIT_FAILED,
+        lifecycle::{CONTAINER_DOWN, CONTAINER_UNHEALTHY, UNIT_STOPPED},
+    },
 };
 
 /// Applies the shared rule. The caller adds the reason and the advice.

@@ -7,8 +7,10 @@ use qd_diagnosis::text;
 use qd_host_model::{Cgroup, Process, Usage, details::EventCount};
 
 use crate::{
+    context::Context,
     growth::{Growth, Series, Trend, is_harmful},
-    observation::{Context, Observation, dominant, is_within, label, percent, process_key, seconds},
+    observation::{Observation, dominant, is_within, percent, seconds},
+    processes::{label, process_key},
     table::{DESCRIPTOR_LEAK, DESCRIPTOR_LIMIT, KERNEL_TABLE, TASK_LIMIT},
 };
 

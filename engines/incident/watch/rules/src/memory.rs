@@ -8,9 +8,11 @@ use qd_host_model::{Cgroup, Process, Sample};
 
 use crate::{
     activity::Activity,
+    context::Context,
     growth::{Growth, Series, Trend, is_harmful},
     limits::is_recent,
-    observation::{Context, MIB, Observation, bytes, cgroups_of, dominant, label, percent, process_key, seconds},
+    observation::{MIB, Observation, bytes, dominant, percent, seconds},
+    processes::{cgroups_of, label, process_key},
     table::{LOW_MEMORY, MEMORY_LEAK, MEMORY_LIMIT, MEMORY_PRESSURE, SWAPPING},
 };
 

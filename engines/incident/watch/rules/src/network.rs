@@ -9,7 +9,9 @@ use qd_diagnosis::text;
 use qd_host_model::{Sample, Socket, SocketState};
 
 use crate::{
-    observation::{Context, Observation, dominant, label},
+    context::Context,
+    observation::{Observation, dominant},
+    processes::label,
     table::{LISTEN_OVERFLOW, TCP_RETRANSMITS},
 };
 

@@ -1,57 +1,17 @@
-//! The input and output of a rule.
+//! The output of a rule.
 
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Bytes, HumanDuration, Severity, Timestamp};
-use qd_diagnosis::{Condition, Detail, Entity, ProcessName, Text};
-use qd_host_model::{
-    Cgroup, Culprit, Interval, Process, Sample,
-    evidence::{ErrorMessage, Evidence},
-};
+use qd_diagnosis::{Condition, Detail, Entity, Text};
+use qd_host_model::{Cgroup, Culprit, Process, evidence::ErrorMessage};
 
 use crate::{
-    activity::{Activities, Changes},
+    processes::{label, process_key},
     table::Rule,
-    tracker::Tracker,
 };
 
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
-/// A bound on walks up the process tree, since a racy sample can contain a cycle.
-const MAX_TREE_DEPTH: usize = 64;
-
-/// The input of the rules for one sample.
-pub(crate) struct Context<'a> {
-    pub(crate) sample: &'a Sample,
-    pub(crate) evidence: &'a Evidence,
-    pub(crate) interval: Interval<'a>,
-    pub(crate) now: f64,
-    /// The time of the first sample since the last gap.
-    pub(crate) first_time: f64,
-    pub(crate) changes: &'a Changes<'a>,
-    pub(crate) activities: &'a Activities,
-    pub(crate) tracker: &'a Tracker,
-    /// The conditions that other engines had reported as of the previous sample.
-    pub(crate) reported: &'a crate::reported::ReportedFacts,
-    /// Returns the name of the container with a full ID.
-    pub(crate) container_name: &'a dyn Fn(&str) -> Option<String>,
-}
-
-impl<'a> Context<'a> {
-    /// Compares a value with the rule's threshold, or with its release value while the finding is active.
-    pub(crate) fn exceeds(&self, rule: &Rule, key: &str, value: f64) -> bool {
-        value >= rule.threshold || (value >= rule.release && self.tracker.is_active(rule, key))
-    }
-
-    pub(crate) fn age(&self, process: &Process) -> f64 {
-        self.now - start_time(process)
-    }
-
-    /// Returns the processes of a cgroup and its descendants.
-    pub(crate) fn members(&self, cgroup: &'a Cgroup) -> impl Iterator<Item = &'a Arc<Process>> + Clone + use<'a> {
-        let processes = self.sample.processes.iter();
-        processes.filter(|process| cgroups_of(process).any(|path| is_within(path, &cgroup.path)))
-    }
-}
 
 /// A condition that holds in the current sample, with what the rules and the tracker need to link and time it.
 #[derive(Debug)]
@@ -175,45 +135,10 @@ pub(crate) fn dominant<T>(amounts: impl Iterator<Item = (T, f64)>, share: f64) -
     largest.filter(|(_, amount)| *amount > 0.0 && *amount >= share * total)
 }
 
-/// Returns the parent of a process, its parent and so on.
-pub(crate) fn ancestors<'a>(sample: &'a Sample, process: &Process) -> impl Iterator<Item = &'a Arc<Process>> + use<'a> {
-    std::iter::successors(sample.process_by_pid(process.ppid), |child| {
-        sample.process_by_pid(child.ppid)
-    })
-    .take(MAX_TREE_DEPTH)
-}
-
-/// Returns the cgroups that a process is directly in.
-pub(crate) fn cgroups_of(process: &Process) -> impl Iterator<Item = &str> {
-    let info = &process.info;
-    info.cgroup.iter().chain(&info.other_cgroups).map(|path| &**path)
-}
-
 /// Returns whether a path is `directory` or below it.
 pub(crate) fn is_within(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory.trim_end_matches('/'))
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-pub(crate) fn is_shell(name: &str) -> bool {
-    qd_catalog::Catalog::current().has_role(name, qd_catalog::Role::Shell)
-}
-
-pub(crate) fn start_time(process: &Process) -> f64 {
-    process.id.since_boot().as_secs_f64()
-}
-
-pub(crate) fn process_key(process: &Process) -> String {
-    format!("{}@{}", process.id.pid, process.id.start_ticks)
-}
-
-/// Formats a process as syslog does: `nginx[812]`.
-pub(crate) fn label(process: &Process) -> String {
-    format!("{}[{}]", process.info.name, process.id.pid)
-}
-
-pub(crate) fn process_name(process: &Process) -> ProcessName {
-    ProcessName::new(&process.info.name, Some(process.id.pid))
 }
 
 pub(crate) fn percent(part: u64, whole: u64) -> f64 {

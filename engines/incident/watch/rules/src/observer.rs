@@ -8,9 +8,12 @@ use qd_host_model::{
 use qd_services::is_console;
 
 use crate::{
-    observation::{Context, Observation},
-    outage::table::BLOCKED_OUTPUT,
-    table::{CPU_HOG, CRASH_LOOP, DESCRIPTOR_LEAK, DISK_LATENCY, HEAVY_WRITER, IO_PRESSURE, MEMORY_LEAK},
+    context::Context,
+    observation::Observation,
+    table::{
+        CPU_HOG, CRASH_LOOP, DESCRIPTOR_LEAK, DISK_LATENCY, HEAVY_WRITER, IO_PRESSURE, MEMORY_LEAK,
+        outage::BLOCKED_OUTPUT,
+    },
 };
 
 /// The seconds in which qd reads the logs' past, and those in which its history and caches fill.

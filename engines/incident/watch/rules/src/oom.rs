@@ -7,9 +7,7 @@ use qd_diagnosis::{EntityKind, text};
 use qd_host_model::{Culprit, OomKill, Sample, container_id};
 
 use crate::{
-    containers::is_runtime_helper,
-    observation::{Context, Observation, cgroups_of},
-    table::OOM_KILL,
+    containers::is_runtime_helper, context::Context, observation::Observation, processes::cgroups_of, table::OOM_KILL,
 };
 
 /// The seconds for which a kill stays active.

@@ -7,7 +7,7 @@ use qd_diagnosis::{Entity, EntityKind, Text, text};
 use qd_host_model::evidence::{ErrorClass, ErrorMessage};
 use qd_os::text::shell_quote;
 
-use crate::outage::{LONG_QUOTE, quote};
+use crate::quotes::{LONG_QUOTE, quote};
 
 /// Returns the catalogue's meaning of an error in the log of a service.
 #[must_use]

@@ -6,18 +6,17 @@ use qd_catalog::Catalog;
 use qd_core::Timestamp;
 use qd_diagnosis::{Basis, Condition, Detail, Endpoint, Entity, Fact, IncidentTracker, Link};
 
-use crate::{conditions::SUBJECT_LABEL, observation::Context, outage::local_server, table::DEFAULTS};
+use crate::{
+    conditions::SUBJECT_LABEL,
+    context::{Context, ReportedFacts},
+    outage::local_server,
+    table::{DEFAULTS, stores::STORE_RULES},
+};
 
-/// The start of the rules about a key-value store. The endpoint of such a condition is the store's own.
-pub(crate) const STORE_RULES: &str = "store-";
 /// A client logs the failure of a request up to this long after its cause has ended.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between updates of a condition's figures. History stores every update.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The facts by rule and key, each with the time of its last update.
-#[derive(Debug, Default)]
-pub(crate) struct ReportedFacts(BTreeMap<(String, String), (Arc<Fact>, Timestamp)>);
 
 impl ReportedFacts {
     /// Returns the facts for a sample. Of two conditions with the same rule and key, the later one counts.
@@ -72,10 +71,6 @@ impl ReportedFacts {
             }
         }
         Self(facts)
-    }
-
-    pub(crate) fn facts(&self) -> impl Iterator<Item = &Arc<Fact>> {
-        self.0.values().map(|(fact, _)| fact)
     }
 }
 

@@ -20,52 +20,20 @@ use qd_host_model::{
 };
 
 use crate::{
+    context::Context,
     entities::{service_entity, subject_entity},
-    observation::{Context, Observation},
-    outage::{
-        HALTED, fault_of, link, main_process,
-        table::{CONNECT_FAILURE, DNS_FAILURE, IDLE_TRANSACTION, UNRESPONSIVE_SERVER},
+    observation::Observation,
+    outage::{HALTED, fault_of, link, main_process},
+    table::{
+        CPU_HOG, CPU_THROTTLED, CRASH_LOOP, DESCRIPTOR_LIMIT, LISTEN_OVERFLOW, MEMORY_LIMIT,
+        outage::{CONNECT_FAILURE, DNS_FAILURE, IDLE_TRANSACTION, UNRESPONSIVE_SERVER},
+        slowness::SLOW_SERVICE,
     },
-    table::{CPU_HOG, CPU_THROTTLED, CRASH_LOOP, DEFAULTS, DESCRIPTOR_LIMIT, LISTEN_OVERFLOW, MEMORY_LIMIT, Rule},
 };
 
 const MAX_LISTENERS: usize = 8;
 /// A remote server may always need less than this.
 const MIN_REMOTE_TIME: Duration = Duration::from_secs(2);
-
-const SLOW: Rule = Rule {
-    unit: "s",
-    onset: Duration::from_millis(1500),
-    ..DEFAULTS
-};
-
-pub(crate) static SLOW_DEPENDENCY: Rule = Rule {
-    name: "slow-dependency",
-    description: "Requests wait for a remote server, a name server or a connection",
-    advice: "Check that server, and the network to it.",
-    ..SLOW
-};
-
-pub(crate) static SLOW_SERVICE: Rule = Rule {
-    name: "slow-service",
-    description: "Requests spend their time in a service that has a fault or used to be faster",
-    advice: "Next: `qd why` shows what it does meanwhile.",
-    ..SLOW
-};
-
-pub(crate) static REQUEST_QUEUE: Rule = Rule {
-    name: "request-queue",
-    description: "Requests wait in a socket's queue for a busy server",
-    advice: "Add workers, or make the requests faster.",
-    ..SLOW
-};
-
-pub(crate) static REPEATED_CALLS: Rule = Rule {
-    name: "repeated-calls",
-    description: "Slow requests each make many fast calls to one server",
-    advice: "Join or batch the calls.",
-    ..SLOW
-};
 
 /// Joins the measured exchanges with their services. `name_of` returns the name of the container with a full ID.
 pub fn traffic<'a>(sample: &Sample, evidence: &'a Evidence, name_of: &dyn Fn(&str) -> Option<String>) -> Traffic<'a> {

@@ -12,8 +12,10 @@ use qd_diagnosis::text;
 use qd_host_model::{DeletedFile, Filesystem, FilesystemUsage, Process, ProcessId, details::ReadOnlyCause};
 
 use crate::{
+    context::Context,
     fill::{FillHistory, Resource, open_bytes},
-    observation::{Context, MIB, Observation, label, percent},
+    observation::{MIB, Observation, percent},
+    processes::label,
     table::{DELETED_FILE, DISK_FULL, INODES_FULL, READ_ONLY_MOUNT},
 };
 

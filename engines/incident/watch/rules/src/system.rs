@@ -1,7 +1,5 @@
 //! Pressure stalls, blocked processes and frozen cgroups.
 
-pub(crate) mod victims;
-
 use std::sync::Arc;
 
 use qd_diagnosis::text;
@@ -9,10 +7,13 @@ use qd_host_model::{CpuTimes, Pressure, Pressures, Process};
 
 use crate::{
     activity::Step,
+    context::Context,
     cpu::SATURATED_PERCENT,
     disks::blame_io,
-    observation::{Context, Observation, dominant, label},
+    observation::{Observation, dominant},
+    processes::label,
     table::{BLOCKED_PROCESS, CPU_HOG, CPU_PRESSURE, CPU_THROTTLED, FROZEN, IO_PRESSURE, MEMORY_PRESSURE, Rule},
+    victims,
 };
 
 pub(crate) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {

@@ -1,10 +1,13 @@
 //! The rule table.
 
+pub(crate) mod lifecycle;
+pub(crate) mod outage;
+pub(crate) mod slowness;
+pub(crate) mod stores;
+
 use std::time::Duration;
 
 use qd_core::Severity::{self, Error, Info, Warn};
-
-use crate::outage::table as outage;
 
 /// A rule's name, thresholds and timing.
 #[derive(Debug)]
@@ -101,25 +104,25 @@ pub static RULES: &[&Rule] = &[
     &KERNEL_TABLE,
     &LISTEN_OVERFLOW,
     &TCP_RETRANSMITS,
-    &crate::slowness::SLOW_DEPENDENCY,
-    &crate::slowness::SLOW_SERVICE,
-    &crate::slowness::REQUEST_QUEUE,
-    &crate::slowness::REPEATED_CALLS,
+    &slowness::SLOW_DEPENDENCY,
+    &slowness::SLOW_SERVICE,
+    &slowness::REQUEST_QUEUE,
+    &slowness::REPEATED_CALLS,
     &CRASH_LOOP,
     &UNIT_FAILED,
-    &crate::lifecycle::UNIT_STOPPED,
-    &crate::lifecycle::SERVICE_DOWN,
-    &crate::lifecycle::CONTAINER_DOWN,
-    &crate::lifecycle::CONTAINER_UNHEALTHY,
-    &crate::lifecycle::CONTAINER_NETWORK,
-    &crate::stores::NO_QUORUM,
-    &crate::stores::FULL,
-    &crate::stores::SLOW_MEMBER,
-    &crate::stores::ELECTIONS,
-    &crate::stores::BROKEN_REPLICA,
-    &crate::stores::CLUSTER_DOWN,
-    &crate::stores::SAVE_FAILED,
-    &crate::stores::NO_FAILOVER,
+    &lifecycle::UNIT_STOPPED,
+    &lifecycle::SERVICE_DOWN,
+    &lifecycle::CONTAINER_DOWN,
+    &lifecycle::CONTAINER_UNHEALTHY,
+    &lifecycle::CONTAINER_NETWORK,
+    &stores::NO_QUORUM,
+    &stores::FULL,
+    &stores::SLOW_MEMBER,
+    &stores::ELECTIONS,
+    &stores::BROKEN_REPLICA,
+    &stores::CLUSTER_DOWN,
+    &stores::SAVE_FAILED,
+    &stores::NO_FAILOVER,
     &outage::LOG_ERRORS,
     &outage::FAILED_CALLS,
     &outage::NO_LISTENER,

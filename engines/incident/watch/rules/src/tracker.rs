@@ -13,8 +13,7 @@ use qd_host_model::{Change, Interval, Process, Sample};
 use crate::{
     conditions,
     observation::Observation,
-    reported::STORE_RULES,
-    table::{Rule, SHORT_ONSET},
+    table::{Rule, SHORT_ONSET, stores::STORE_RULES},
 };
 
 /// The most conditions of one rule that are tracked.

@@ -14,13 +14,15 @@ use super::{
     targets::{self, Target},
 };
 use crate::{
-    lifecycle::CONTAINER_UNHEALTHY,
-    observation::{Context, Observation},
-    outage::{
-        HALTED, link, quote_error,
-        table::{CONNECT_FAILURE, DNS_FAILURE, NO_LISTENER, PORT_IN_USE, UNRESPONSIVE_SERVER},
+    context::Context,
+    observation::Observation,
+    outage::{HALTED, link},
+    quotes::quote_error,
+    table::{
+        CRASH_LOOP, FROZEN, OOM_KILL,
+        lifecycle::CONTAINER_UNHEALTHY,
+        outage::{CONNECT_FAILURE, DNS_FAILURE, NO_LISTENER, PORT_IN_USE, UNRESPONSIVE_SERVER},
     },
-    table::{CRASH_LOOP, FROZEN, OOM_KILL},
 };
 
 /// An error this long before an exit can be its reason.

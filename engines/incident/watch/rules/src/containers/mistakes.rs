@@ -17,9 +17,10 @@ use super::{
     upstreams::Upstreams,
 };
 use crate::{
-    lifecycle::CONTAINER_NETWORK,
-    observation::{Context, Observation},
-    outage::{SHORT_QUOTE, quote},
+    context::Context,
+    observation::Observation,
+    quotes::{SHORT_QUOTE, quote},
+    table::lifecycle::CONTAINER_NETWORK,
 };
 
 /// Docker's name server listens here in each container.

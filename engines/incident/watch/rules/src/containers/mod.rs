@@ -14,9 +14,10 @@ use qd_os::text::shell_quote;
 
 pub(crate) use self::{links::join, upstreams::dependencies};
 use crate::{
+    context::Context,
     lifecycle,
-    observation::{Context, Observation},
-    outage::{LONG_QUOTE, SHORT_QUOTE, quote},
+    observation::Observation,
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
     table::CRASH_LOOP,
 };
 

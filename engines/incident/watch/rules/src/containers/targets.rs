@@ -9,7 +9,7 @@ use qd_host_model::{
     evidence::{ErrorClass, ErrorMessage},
 };
 
-use crate::observation::Context;
+use crate::context::Context;
 
 const DOMAINS: [&str; 8] = ["com", "net", "org", "io", "internal", "local", "example", "invalid"];
 const SOURCE_EXTENSIONS: [&str; 9] = ["go", "js", "ts", "py", "rb", "rs", "java", "php", "c"];

@@ -4,7 +4,7 @@ use qd_diagnosis::{Endpoint, Entity};
 use qd_host_model::Container;
 
 use super::depends_on;
-use crate::observation::Context;
+use crate::context::Context;
 
 pub(super) struct Upstreams<'a> {
     client: &'a Container,

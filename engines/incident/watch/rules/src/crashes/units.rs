@@ -7,10 +7,12 @@ use qd_diagnosis::{Entity, EntityKind, Lifecycle, OutageKind, Purpose, RunResult
 use qd_host_model::{ProcessExit, Unit, details::UnitDetails};
 use qd_os::text::shell_quote;
 
-use super::{outcome, signal_name};
+use super::outcome;
 use crate::{
+    context::Context,
     lifecycle,
-    observation::{Context, Observation, seconds},
+    observation::{Observation, seconds},
+    processes::signal_name,
     table::CRASH_LOOP,
 };
 

@@ -4,7 +4,7 @@ use qd_catalog::{Catalog, Role};
 use qd_host_model::{Process, ProcessExit, Sample};
 
 use super::{FailureSeries, is_crash};
-use crate::{observation::is_shell, system::victims::is_listening};
+use crate::{processes::is_shell, victims::is_listening};
 
 /// Programs whose children are meant to keep running.
 const SUPERVISORS: &[&str] = &[

@@ -14,22 +14,24 @@ use qd_host_model::{
 };
 
 use super::{
-    HALTED, LONG_QUOTE, SHORT_QUOTE, exits, fault_of, link, list,
+    HALTED, exits, fault_of, link, list,
     listeners::{Listeners, Target, listeners, listeners_on, owner},
-    quote,
     reporters::repeats_database,
     sockets,
     symptoms::{Client, Symptom},
-    table::{
-        ACCESS_DENIED, CERTIFICATE, CONNECT_FAILURE, DNS_FAILURE, LOCK_WAIT, LOG_ERRORS, NO_LISTENER, PORT_IN_USE,
-        PORTS_EXHAUSTED, UNRESPONSIVE_SERVER, ZOMBIES,
-    },
 };
 use crate::{
-    observation::{Context, Observation, is_within, label, process_name},
+    context::Context,
+    observation::{Observation, is_within},
+    processes::{label, process_name},
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
     table::{
         CRASH_LOOP, DESCRIPTOR_LIMIT, DISK_FULL, INODES_FULL, LISTEN_OVERFLOW, MEMORY_LIMIT, OOM_KILL, READ_ONLY_MOUNT,
         Rule, TASK_LIMIT, UNIT_FAILED,
+        outage::{
+            ACCESS_DENIED, CERTIFICATE, CONNECT_FAILURE, DNS_FAILURE, LOCK_WAIT, LOG_ERRORS, NO_LISTENER, PORT_IN_USE,
+            PORTS_EXHAUSTED, UNRESPONSIVE_SERVER, ZOMBIES,
+        },
     },
     tracker::MAX_ERROR_DELAY,
 };

@@ -8,11 +8,15 @@ use qd_host_model::{
     evidence::{ErrorMessage, ErrorPattern, Log, LogLine, LogOrigin},
 };
 
-use super::{LONG_QUOTE, causes::Search, gist, link, listeners::Listeners, quote, quote_error, symptoms::Client};
+use super::{causes::Search, link, listeners::Listeners, symptoms::Client};
 use crate::{
-    lifecycle::{CONTAINER_DOWN, UNIT_STOPPED},
-    observation::{Context, Observation},
-    table::{CRASH_LOOP, OOM_KILL, UNIT_FAILED},
+    context::Context,
+    observation::Observation,
+    quotes::{LONG_QUOTE, gist, quote, quote_error},
+    table::{
+        CRASH_LOOP, OOM_KILL, UNIT_FAILED,
+        lifecycle::{CONTAINER_DOWN, UNIT_STOPPED},
+    },
 };
 
 pub(super) const MAX_LINES: usize = 3;

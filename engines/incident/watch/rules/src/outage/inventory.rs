@@ -5,13 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use qd_diagnosis::text;
 use qd_host_model::evidence::Certificate;
 
-use super::{
-    LONG_QUOTE, SHORT_QUOTE, insert, list,
-    listeners::listeners,
-    quote,
-    table::{CERTIFICATE, KERNEL_ERROR, REPLACED_PROGRAM},
+use super::{insert, list, listeners::listeners};
+use crate::{
+    context::Context,
+    observation::Observation,
+    processes::label,
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
+    table::outage::{CERTIFICATE, KERNEL_ERROR, REPLACED_PROGRAM},
 };
-use crate::observation::{Context, Observation, label};
 
 pub(super) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
     let inventory = &context.evidence.inventory;

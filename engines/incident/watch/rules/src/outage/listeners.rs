@@ -7,7 +7,11 @@ use qd_diagnosis::{Call, Detail, Endpoint, Fact, Listener, ListenerState, Proces
 use qd_host_model::{Process, Sample, Socket, SocketState, edges};
 use qd_services::bound_endpoint;
 
-use crate::observation::{Context, process_name};
+use crate::{
+    context::Context,
+    processes::process_name,
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
+};
 
 const MAX_CLOSED: usize = 256;
 const MAX_CONNECTIONS: usize = 512;
@@ -50,7 +54,7 @@ impl std::fmt::Display for Target<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Tcp(address, _) => address.fmt(f),
-            Self::Unix(path) => f.write_str(&super::quote(path, super::SHORT_QUOTE)),
+            Self::Unix(path) => f.write_str(&quote(path, SHORT_QUOTE)),
         }
     }
 }
@@ -75,7 +79,7 @@ impl Target<'_> {
     pub(super) fn endpoint(self) -> Endpoint {
         match self {
             Self::Tcp(address, namespace) => Endpoint::Tcp(address, namespace),
-            Self::Unix(path) => Endpoint::Unix(super::quote(path, super::LONG_QUOTE)),
+            Self::Unix(path) => Endpoint::Unix(quote(path, LONG_QUOTE)),
         }
     }
 

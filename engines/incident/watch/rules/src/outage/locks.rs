@@ -6,13 +6,14 @@ use qd_core::Severity;
 use qd_diagnosis::text;
 use qd_host_model::evidence::{FileLock, SessionState};
 
-use super::{
-    LONG_QUOTE, SHORT_QUOTE, list, pid_label,
-    processes::is_working,
-    quote,
-    table::{DEADLOCK, IDLE_TRANSACTION, LOCK_WAIT},
+use super::{list, pid_label, processes::is_working};
+use crate::{
+    context::Context,
+    observation::{Observation, seconds},
+    processes::ancestors,
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
+    table::outage::{DEADLOCK, IDLE_TRANSACTION, LOCK_WAIT},
 };
-use crate::observation::{Context, Observation, ancestors, seconds};
 
 /// Jobs that take turns are information, until this many wait or one has waited for this many seconds.
 const MIN_QUEUE: usize = 3;

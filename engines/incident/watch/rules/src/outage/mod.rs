@@ -3,19 +3,16 @@
 //! Each step adds observations, and proposes causes for them. `qd_diagnosis` chooses among those.
 
 mod causes;
-mod excerpt;
 mod exits;
 mod inventory;
 mod listeners;
 mod locks;
 mod postmortems;
 mod processes;
-mod quotes;
 mod reporters;
 mod requests;
 mod sockets;
 mod symptoms;
-pub(crate) mod table;
 
 use std::sync::Arc;
 
@@ -25,18 +22,15 @@ pub(crate) use qd_services::main_process;
 
 pub(crate) use self::listeners::local_server;
 pub use self::postmortems::{ExitExplanation, explain_exit};
-pub use self::quotes::{gist, quote, quote_error};
-use self::table::{BLOCKED_OUTPUT, DEADLOCK, LOCK_WAIT, STOPPED_PROCESS, UNCLOSED_SOCKETS, UNRESPONSIVE_SERVER};
 use crate::{
-    observation::{Context, Observation, is_within},
+    context::Context,
+    observation::{Observation, is_within},
     table::{
         BLOCKED_PROCESS, CPU_HOG, CPU_THROTTLED, DESCRIPTOR_LEAK, DESCRIPTOR_LIMIT, FROZEN, LISTEN_OVERFLOW, Rule,
+        outage::{BLOCKED_OUTPUT, DEADLOCK, LOCK_WAIT, STOPPED_PROCESS, UNCLOSED_SOCKETS, UNRESPONSIVE_SERVER},
     },
 };
 
-/// The characters of a program's text in a summary, and in evidence.
-pub(crate) const SHORT_QUOTE: usize = 80;
-pub(crate) const LONG_QUOTE: usize = 240;
 /// The conditions under which a process does no work.
 pub(crate) static HALTED: [&Rule; 6] = [
     &FROZEN,
@@ -141,7 +135,7 @@ pub(crate) fn fault_of(
         let mut involved = pids.filter_map(|pid| sample.process_by_pid(pid));
         let cgroup = it.cgroup.as_deref().filter(|path| *path == it.subject);
         involved.any(|other| main_process(sample, other).id == main)
-            || cgroup.is_some_and(|outer| crate::observation::cgroups_of(process).any(|path| is_within(path, outer)))
+            || cgroup.is_some_and(|outer| crate::processes::cgroups_of(process).any(|path| is_within(path, outer)))
     };
     rules
         .iter()
@@ -149,5 +143,5 @@ pub(crate) fn fault_of(
 }
 
 fn pid_label(sample: &Sample, pid: u32) -> String {
-    (sample.process_by_pid(pid)).map_or_else(|| format!("pid {pid}"), |it| crate::observation::label(it))
+    (sample.process_by_pid(pid)).map_or_else(|| format!("pid {pid}"), |it| crate::processes::label(it))
 }

@@ -10,18 +10,21 @@ use qd_host_model::{
 };
 
 use super::{
-    LONG_QUOTE, SHORT_QUOTE,
     exits::{MAX_LINES, quoted},
     link,
     listeners::{listeners_on, owner},
-    quote,
-    table::NO_LISTENER,
 };
 use crate::{
-    lifecycle::{SERVICE_DOWN, UNIT_STOPPED},
-    observation::{Context, Observation, label, process_name},
+    context::Context,
+    observation::Observation,
+    processes::{label, process_name},
+    quotes::{LONG_QUOTE, SHORT_QUOTE, gist, quote, quote_error},
     remedy,
-    table::{CRASH_LOOP, UNIT_FAILED},
+    table::{
+        CRASH_LOOP, UNIT_FAILED,
+        lifecycle::{SERVICE_DOWN, UNIT_STOPPED},
+        outage::NO_LISTENER,
+    },
 };
 
 const MAX_REASON_CHARS: usize = 150;
@@ -53,15 +56,15 @@ fn last_words(log: &Log) -> Option<(ErrorMessage, bool)> {
 
 /// Returns the cause for a headline. In a long one, the directory of a file gives way to the setting that it names.
 fn gist(error: &ErrorMessage) -> String {
-    let whole = super::gist(error);
+    let whole = gist(error);
     let path = error
         .path
         .as_ref()
         .filter(|it| whole.contains('…') && (error.text.contains(" line ") || error.text.contains(&format!("{it}:"))));
     let Some(path) = path else { return whole };
     let mut short = error.clone();
-    short.text = super::quote_error(error).replace(path, path.rsplit('/').next().unwrap_or(path));
-    super::gist(&short)
+    short.text = quote_error(error).replace(path, path.rsplit('/').next().unwrap_or(path));
+    gist(&short)
 }
 
 /// Names the process that has the port which a service could not bind.

@@ -10,9 +10,13 @@ use super::{
     HALTED, fault_of, link, list,
     listeners::{listeners, owner},
     main_process,
-    table::{BLOCKED_OUTPUT, STOPPED_PROCESS, ZOMBIES},
 };
-use crate::observation::{Context, Observation, ancestors, label, process_key};
+use crate::{
+    context::Context,
+    observation::Observation,
+    processes::{ancestors, label, process_key},
+    table::outage::{BLOCKED_OUTPUT, STOPPED_PROCESS, ZOMBIES},
+};
 
 pub(super) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
     stopped(context, found);

@@ -14,7 +14,7 @@ use super::{
     main_process,
     symptoms::Failure,
 };
-use crate::observation::Context;
+use crate::context::Context;
 
 /// A client repeats a database's error if it has this many of its last words.
 const REPEATED_WORDS: usize = 6;

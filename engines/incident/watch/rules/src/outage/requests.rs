@@ -7,7 +7,7 @@ use qd_diagnosis::{Call, Detail, Endpoint, Entity, Fact, Requests};
 use qd_host_model::evidence::ERROR_WINDOW;
 
 use super::symptoms::{Client, Symptom};
-use crate::observation::Context;
+use crate::context::Context;
 
 /// History stores every replacement of a fact.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

@@ -9,9 +9,13 @@ use super::{
     insert, list,
     listeners::{Target, owner},
     pid_label,
-    table::{CONNECT_FAILURE, UNCLOSED_SOCKETS, UNRESPONSIVE_SERVER},
 };
-use crate::observation::{Context, Observation, label, process_key, seconds};
+use crate::{
+    context::Context,
+    observation::{Observation, seconds},
+    processes::{label, process_key},
+    table::outage::{CONNECT_FAILURE, UNCLOSED_SOCKETS, UNRESPONSIVE_SERVER},
+};
 
 /// A socket that is unchanged for this long has been seen in two dumps.
 const MIN_STALL: Duration = Duration::from_millis(1500);

@@ -17,15 +17,17 @@ use qd_host_model::{
 };
 
 use super::{
-    LONG_QUOTE, SHORT_QUOTE, gist,
     listeners::listeners_on,
-    main_process, quote, quote_error,
+    main_process,
     reporters::{author, is_about_peer, is_rate_limit, is_rejection, is_relayed, is_routine},
-    table::{FAILED_CALLS, LOG_ERRORS},
 };
 use crate::{
-    observation::{Context, Observation, process_key, seconds},
+    context::Context,
+    observation::{Observation, seconds},
     observer::is_own_error,
+    processes::process_key,
+    quotes::{LONG_QUOTE, SHORT_QUOTE, gist, quote, quote_error},
+    table::outage::{FAILED_CALLS, LOG_ERRORS},
 };
 
 /// Errors must occur in this many different seconds, so that one batch of them is no finding.

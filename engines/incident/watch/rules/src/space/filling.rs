@@ -5,9 +5,11 @@ use qd_diagnosis::{Text, text};
 use qd_host_model::{Filesystem, details::FillTrend};
 
 use crate::{
+    context::Context,
     fill::{FillHistory, Resource},
     growth::HIGH_USE_PERCENT,
-    observation::{Context, Observation, bytes, label, seconds},
+    observation::{Observation, bytes, seconds},
+    processes::label,
     table::DISK_FILLING,
 };
 

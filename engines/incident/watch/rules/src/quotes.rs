@@ -1,15 +1,17 @@
 //! Quotes other programs' text. It is redacted first, and then shortened around its cause.
 
+mod excerpt;
+
 use qd_catalog::{Catalog, Marker, is_exception};
 use qd_host_model::evidence::ErrorMessage;
 use qd_redact::Redactor;
 
-use super::{
-    LONG_QUOTE,
-    excerpt::{GAP, shorten},
-};
+use self::excerpt::{GAP, shorten};
 
 const MAX_GIST_CHARS: usize = 110;
+/// The characters of a program's text in a summary, and in evidence.
+pub(crate) const SHORT_QUOTE: usize = 80;
+pub(crate) const LONG_QUOTE: usize = 240;
 const LEVELS: [&str; 12] = [
     "error", "err", "fatal", "crit", "critical", "alert", "emerg", "warn", "warning", "severe", "utc", "uncaught",
 ];
@@ -56,7 +58,7 @@ pub fn gist(error: &ErrorMessage) -> String {
     shorten(&words.join(" "), error, MAX_GIST_CHARS)
 }
 
-pub(super) fn without_suffixes(text: &str) -> &str {
+fn without_suffixes(text: &str) -> &str {
     let end = Catalog::current()
         .markers(Marker::Appendix)
         .filter_map(|start| text.find(start))
@@ -102,7 +104,7 @@ mod tests {
     fn the_quoted_object_before_a_cause_is_kept() {
         let line = "OCI runtime exec failed: exec failed: unable to start container process: exec: \"wget\": \
                     executable file not found in $PATH: unknown";
-        let shortened = quote(line, super::super::SHORT_QUOTE);
+        let shortened = quote(line, SHORT_QUOTE);
         assert!(shortened.contains("\"wget\": executable file not found"), "{shortened}");
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_core::Severity::{Error, Info};
 
-use crate::table::{DEFAULTS, Rule};
+use super::{DEFAULTS, Rule};
 
 /// For conditions whose evidence already spans some seconds.
 const AT_ONCE: Rule = Rule {

@@ -5,7 +5,7 @@ use std::{net::IpAddr, ops::Range};
 use qd_catalog::{Catalog, is_exception};
 use qd_host_model::evidence::ErrorMessage;
 
-use super::quotes::without_suffixes;
+use super::without_suffixes;
 
 pub(super) const GAP: &str = "… ";
 /// A run of this many hexadecimal digits and dashes is a hash or UUID. Dates and times have fewer.

@@ -6,8 +6,10 @@ use qd_core::Severity;
 use qd_host_model::{Process, Sample, SocketState};
 
 use crate::{
-    observation::{Context, Observation, cgroups_of, is_within, label},
+    context::Context,
+    observation::{Observation, is_within},
     observer::is_observer,
+    processes::{cgroups_of, label},
     table::IO_PRESSURE,
 };
 
