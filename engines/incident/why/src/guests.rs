@@ -16,13 +16,12 @@ use crate::{
     investigation::{Investigation, now},
     network,
     path::{Hop, Path},
+    question::GUEST_PREFIX,
     scene::{Scene, Service},
     suspect::{Harm, Strength, Suspect},
     watch::Watch,
 };
 
-/// Selects a guest, also if a service has the same name.
-pub(crate) const PREFIX: &str = "guest:";
 /// libvirt notes the end of a run this soon after its cause.
 const MAX_EXIT_DELAY: Duration = Duration::from_secs(3);
 
@@ -79,14 +78,14 @@ fn find(
         }
         _ => return Ok(None),
     };
-    let name = text.strip_prefix(PREFIX).unwrap_or(text);
+    let name = text.strip_prefix(GUEST_PREFIX).unwrap_or(text);
     let (shown, is_explicit) = (quote(text, 200), name != text);
     let is_named = |guest: &Guest| guest.is_named(name);
     if !is_explicit && has_other_service(scene, name) {
         if !scanner.scan_permitted(&is_named, &|_| false).guests.is_empty() {
             investigation.noted(text!(
                 "a guest has this name too: `qd why {}{}` examines it",
-                PREFIX,
+                GUEST_PREFIX,
                 shown
             ));
         }
@@ -97,7 +96,7 @@ fn find(
     } = scanner.scan_permitted(&is_named, &permit);
     guests.extend(own_guests(investigation, scene, name));
     if guests.len() > 1 {
-        let meanings = guests.iter().map(|guest| format!("{PREFIX}{}", guest.id));
+        let meanings = guests.iter().map(|guest| format!("{GUEST_PREFIX}{}", guest.id));
         return Err(TargetError::Ambiguous(shown, meanings.collect()));
     } else if guests.is_empty() && is_explicit {
         let hint = warnings

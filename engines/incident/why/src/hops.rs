@@ -4,8 +4,9 @@ use qd_core::Timestamp;
 use qd_diagnosis::{Basis, Detail, Diagnosis, Entity, EntityKind, Fact, Link, Role, Step};
 
 use crate::{
-    logs::is_from_client_of,
-    path::{Hop, Path, is_same_address},
+    address::is_same_address,
+    log_wording::is_from_client_of,
+    path::{Hop, Path},
     scene::{Scene, Service},
     services::{at_endpoint, supervised_by},
     site::Scope,

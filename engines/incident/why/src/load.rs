@@ -8,10 +8,10 @@ use qd_watch_evidence::LoggedRequest;
 use qd_watch_rules::quote;
 
 use crate::{
-    logs::{ServiceLog, settings::lines_with},
-    network::Response,
+    config_lines::lines_with,
+    network::{Response, header},
     path::Hop,
-    response::header,
+    service_log::ServiceLog,
     suspect::{Harm, Strength, Suspect},
 };
 

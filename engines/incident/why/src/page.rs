@@ -5,7 +5,7 @@ use qd_host_model::evidence::ErrorClass;
 use qd_watch_rules::quote;
 use serde_json::Value;
 
-use crate::{network::Response, response::header};
+use crate::network::{Response, header};
 
 const MAX_QUOTE_CHARS: usize = 200;
 /// A page with more visible text has other content, such as an article about an error.

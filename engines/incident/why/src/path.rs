@@ -9,9 +9,11 @@ use qd_watch_evidence::ServerClue;
 use url::Url;
 
 use crate::{
-    logs::{ServiceLog, named_request},
+    address::is_same_address,
+    log_wording::named_request,
     network::NatCache,
     scene::{Scene, Service, network_namespace},
+    service_log::ServiceLog,
     services::{self, ContainerPeers, Settings},
     site::{Scope, Site},
     symptom::{MAX_ERROR_OFFSET, RECENT},
@@ -97,16 +99,6 @@ pub(crate) struct Path {
     /// Whether upstreams were left out.
     pub(crate) is_truncated: bool,
     pub(crate) nat: NatCache,
-}
-
-/// Compares addresses without their namespaces, which a log does not give.
-pub(crate) fn is_same_address(a: &Endpoint, b: &Endpoint) -> bool {
-    match (a, b) {
-        (Endpoint::Tcp(a, _), Endpoint::Tcp(b, _)) => {
-            (a.ip().to_canonical(), a.port()) == (b.ip().to_canonical(), b.port())
-        }
-        _ => a == b,
-    }
 }
 
 impl Path {

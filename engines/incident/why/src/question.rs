@@ -78,6 +78,8 @@ pub enum TargetError {
 const FORMS: &str = "expected a URL, HOST:PORT, a port, a socket's path, a service, a container, a pid or KIND/NAME";
 /// The ends of the API groups that may follow a kind. No host's name is likely to end so.
 const GROUP_SUFFIXES: [&str; 3] = [".apps", ".batch", ".k8s.io"];
+/// Selects a guest, also if a service has the same name.
+pub(crate) const GUEST_PREFIX: &str = "guest:";
 
 /// Parses an object of Kubernetes, `KIND/NAME`, or a pod's container, `NAMESPACE/POD/CONTAINER`.
 fn parse_kubernetes_name(text: &str) -> Option<Target> {
@@ -135,7 +137,7 @@ impl FromStr for Target {
             return Err(invalid("an address needs a port, as in 192.0.2.1:443 or [::1]:443"));
         }
         // `guest:22` is the port of a host with that name.
-        let guest = text.strip_prefix(crate::guests::PREFIX);
+        let guest = text.strip_prefix(GUEST_PREFIX);
         if guest.is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_digit())) {
             return Ok(Self::Name(text.to_owned()));
         }

@@ -6,7 +6,7 @@ use qd_core::Timestamp;
 use qd_watch_evidence::LoggedRequest;
 use url::Url;
 
-use crate::logs::ServiceLog;
+use crate::service_log::ServiceLog;
 
 /// The number of GETs that one investigation sends where repeating them is harmless.
 pub const USUAL_REQUESTS: u32 = 5;

@@ -7,14 +7,13 @@ use qd_watch_rules::quote;
 use url::Url;
 
 use crate::{
+    config_lines::{self, ConfigLine, lines_where, lines_with},
     investigation::Investigation,
-    logs::{
-        ServiceLog, refusal,
-        settings::{self, ConfigLine, lines_where, lines_with},
-    },
-    network::Response,
+    logs::refusal,
+    network::{Response, header},
     page,
     path::{Hop, Path, Reason},
+    service_log::ServiceLog,
     services::Settings,
     suspect::{Harm, Strength, Suspect},
     symptom::{SLOW, Symptom},
@@ -91,14 +90,6 @@ const TERMINATIONS: [(&str, &str, &str); 7] = [
         "_backend",
     ),
 ];
-
-pub(crate) fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
-    response
-        .headers
-        .iter()
-        .find(|(own, _)| own == name)
-        .map(|(_, value)| value.as_str())
-}
 
 /// Returns the target of a redirect.
 pub(crate) fn location(url: &Url, response: &Response) -> Option<Url> {
@@ -334,5 +325,5 @@ fn with_page(mut suspect: Suspect, response: &Response, settings: &Settings) -> 
         suspect.claim.strength = Strength::Likely;
     }
     let reason = text!("the response has \"{}\"", &page.text);
-    settings::add_for_message(suspect.with_reason(reason), &page.text, settings)
+    config_lines::add_for_message(suspect.with_reason(reason), &page.text, settings)
 }

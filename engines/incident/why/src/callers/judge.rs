@@ -13,7 +13,7 @@ use super::{
     record::Author,
 };
 use crate::{
-    logs::settings::{ConfigLine, lines_where},
+    config_lines::{ConfigLine, lines_where},
     network::Block,
     scene::Service,
     services::Settings,

@@ -24,11 +24,11 @@ use self::{
 };
 use crate::{
     investigation::{Investigation, redacted},
-    logs::ServiceLog,
     network::{self, Gate},
     path::Hop,
     scene::{Scene, Service, bound_endpoint},
-    services,
+    service_log::ServiceLog,
+    service_state,
     suspect::{Strength, Suspect},
     symptom::Traffic,
 };
@@ -189,7 +189,7 @@ impl CallerCheck<'_> {
             Some(client) => {
                 self.investigation
                     .failed(text!("{}; that is {}", silence, client.name()));
-                services::examine(self.investigation, self.scene, &client, None, None);
+                service_state::examine(self.investigation, self.scene, &client, None, None);
             }
             None if caller.is_sole() => self.investigation.noted(silence),
             None => {}

@@ -9,11 +9,13 @@ use qd_host_model::evidence::{ErrorClass, ErrorMessage};
 use qd_os::text::shell_quote;
 use qd_watch_rules::remedy::{catalog_step, general_step, meaning_of_error, restart_command, unlocated_setting};
 
-use super::{
-    settings::{ConfigLine, Place, lines_with, names, places},
-    words::is_network,
+use crate::{
+    config_lines::{ConfigLine, Place, lines_with, names, places},
+    log_wording::is_network,
+    scene::Service,
+    services::Settings,
+    suspect::Suspect,
 };
-use crate::{scene::Service, services::Settings, suspect::Suspect};
 
 /// A longer word in capitals is rather a token than the name of a variable.
 const MAX_VARIABLE_BYTES: usize = 48;

@@ -7,7 +7,8 @@ use qd_core::Timestamp;
 use qd_diagnosis::Mark;
 use qd_watch_evidence::LogEntry;
 
-use super::{ServiceLog, series::Message};
+use super::series::Message;
+use crate::service_log::ServiceLog;
 
 /// The lines of one failed deployment, or of one reload, are logged within this time.
 const MAX_BURST: Duration = Duration::from_secs(2);

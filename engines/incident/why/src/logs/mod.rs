@@ -7,11 +7,9 @@ mod paths;
 mod read;
 pub(crate) mod refusal;
 mod series;
-pub(crate) mod settings;
 mod sites;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Basis, Detail, EntityKind, ErrorSource, Link, Mark, Quote, Step, Text, text};
@@ -21,15 +19,13 @@ use qd_watch_evidence::LogEntry;
 use qd_watch_rules::{gist, quote_error};
 
 use self::{advice::Configured, series::Message};
-pub(crate) use self::{
-    read::{LogReader, ServiceLog},
-    sites::{missing_site, nginx_config},
-    words::{is_about_path, is_from_client_of, is_local_refusal, named_request, rejection_status},
-};
+pub(crate) use self::{read::LogReader, sites::missing_site};
 use crate::{
     investigation::Investigation,
+    log_wording,
     path::Path,
     scene::{Scene, Service},
+    service_log::ServiceLog,
     suspect::{Harm, Strength, Suspect},
     symptom::{RECENT, SLOW, Traffic},
 };
@@ -175,12 +171,15 @@ fn relate(suspect: &mut Suspect, message: &Message<'_>, position: usize, path: &
     for (upstream, hop) in hops.filter(|(_, hop)| hop.caller == Some(position)) {
         let Some(server) = &hop.service else { continue };
         let program = server.main().map(|main| main.info.name.as_str());
-        if program.is_some() && words::is_from_client_of(program, own_text) && add_mark(suspect, Mark::ClientLibrary) {
+        if program.is_some()
+            && log_wording::is_from_client_of(program, own_text)
+            && add_mark(suspect, Mark::ClientLibrary)
+        {
             suspect.condition.summary = text!("{subject} fails in a call to {}", server.name());
             suspect.condition.culprit = None;
         }
         for (index, original) in by_hop[upstream].iter().enumerate() {
-            if words::repeats(own_text, &original.entry.message.text) {
+            if log_wording::repeats(own_text, &original.entry.message.text) {
                 let link = Link::new(LINE_RULE, key(upstream, index), Basis::Observed);
                 suspect.condition.causes.push(link);
             }
@@ -189,8 +188,9 @@ fn relate(suspect: &mut Suspect, message: &Message<'_>, position: usize, path: &
     let Some(caller) = path.hops[position].caller else {
         return;
     };
-    let is_repetition =
-        |other: &Message<'_>| !other.series.has(Mark::Relay) && words::repeats(&other.entry.message.text, own_text);
+    let is_repetition = |other: &Message<'_>| {
+        !other.series.has(Mark::Relay) && log_wording::repeats(&other.entry.message.text, own_text)
+    };
     if let Some(client) = &path.hops[caller].service
         && by_hop[caller].iter().any(is_repetition)
     {
@@ -226,7 +226,7 @@ fn is_victims(service: &Service, message: &Message<'_>) -> bool {
     let error = &message.entry.message;
     let program = service.main().map(|main| main.info.name.as_str());
     let is_from_library =
-        words::is_from_client_of(None, &error.text) && !words::is_from_client_of(program, &error.text);
+        log_wording::is_from_client_of(None, &error.text) && !log_wording::is_from_client_of(program, &error.text);
     let is_about_upstream = message.series.has(Mark::Relay)
         || message.series.has(Mark::Peer)
         || matches!(error.upstream, Some(UpstreamReport::Down { .. }));

@@ -15,8 +15,8 @@ use qd_inspect::{
 use qd_os::text::shell_quote;
 use qd_watch_rules::quote;
 
-use super::settings::lines_with;
 use crate::{
+    config_lines::lines_with,
     inspection::{quote_path, shell_path},
     scene::{Scene, Service},
     services::Settings,

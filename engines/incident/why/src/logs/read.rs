@@ -13,8 +13,10 @@ use qd_watch_evidence::LogEntry;
 
 use crate::{
     investigation::Investigation,
+    log_wording::is_network,
     path::Path,
     scene::{Scene, Service},
+    service_log::ServiceLog,
 };
 
 /// A file that no process has open is read if it was written within this time.
@@ -25,18 +27,6 @@ const MAX_FILES: usize = 12;
 const TAIL_BYTES: u64 = 256 << 10;
 /// The most processes from a service up to the supervisor that writes its log.
 const MAX_ANCESTORS: usize = 4;
-
-/// The last entries of one log, oldest first.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ServiceLog {
-    pub(crate) hop: usize,
-    pub(crate) label: String,
-    pub(crate) path: Option<String>,
-    pub(crate) source: ErrorSource,
-    /// Whether its writer is unknown, so that only the times of its lines link it to the hop.
-    pub(crate) is_unowned: bool,
-    pub(crate) entries: Vec<LogEntry>,
-}
 
 /// The log files of the machine. Each is given to one hop.
 pub(crate) struct LogReader<'a> {
@@ -265,7 +255,7 @@ fn from_collector(log: &Log, hop: usize) -> ServiceLog {
     let mut entries = Vec::from_iter(all.map(|(time, message, is_error)| {
         let named = message.host.clone().map(|(name, port)| Endpoint::Name(name, port));
         let peer = message.address.map(|it| Endpoint::Tcp(it, None)).or(named);
-        let peer = peer.filter(|_| is_error && !message.is_client_fault && super::words::is_network(message.class));
+        let peer = peer.filter(|_| is_error && !message.is_client_fault && is_network(message.class));
         LogEntry {
             time: Some(time),
             message: message.clone(),

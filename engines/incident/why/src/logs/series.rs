@@ -12,11 +12,11 @@ use qd_diagnosis::{ErrorSource, LineRate, Mark, Series};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 use qd_watch_evidence::LogEntry;
 
-use super::{
-    ServiceLog,
-    words::{self, Wording},
+use crate::{
+    log_wording::{self, Wording},
+    service_log::ServiceLog,
+    symptom::{MAX_ERROR_OFFSET, RECENT, Traffic},
 };
-use crate::symptom::{MAX_ERROR_OFFSET, RECENT, Traffic};
 
 /// Logs round their times down, and collectors date a line when they read it.
 const TIME_TOLERANCE: Duration = Duration::from_millis(1200);
@@ -88,11 +88,13 @@ fn group(log: &ServiceLog, traffic: &Traffic) -> Vec<Occurrences> {
     let mut groups = BTreeMap::new();
     for (position, entry) in log.entries.iter().enumerate() {
         if has_words(entry) && traffic.concerns(entry) {
-            let occurrences = groups.entry(words::template(entry)).or_insert_with(|| Occurrences {
-                wording: Wording::new(entry),
-                positions: Vec::new(),
-                times: Vec::new(),
-            });
+            let occurrences = groups
+                .entry(log_wording::template(entry))
+                .or_insert_with(|| Occurrences {
+                    wording: Wording::new(entry),
+                    positions: Vec::new(),
+                    times: Vec::new(),
+                });
             occurrences.positions.push(position);
             occurrences
                 .times
@@ -160,7 +162,7 @@ impl<'a> Context<'a, '_> {
             return None;
         }
         let is_detail =
-            |next: &&LogEntry| words::is_detail(&next.message.text) && !next.message.text.contains("STATEMENT:");
+            |next: &&LogEntry| log_wording::is_detail(&next.message.text) && !next.message.text.contains("STATEMENT:");
         let first = group
             .times
             .iter()
@@ -245,7 +247,7 @@ impl<'a> Context<'a, '_> {
 fn wording_marks(entry: &LogEntry, wording: Wording) -> [(Mark, bool); 14] {
     let message = &entry.message;
     let class = message.class;
-    let is_local_fault = class.is_systemic() && !words::is_network(class) && !wording.is_rejection;
+    let is_local_fault = class.is_systemic() && !log_wording::is_network(class) && !wording.is_rejection;
     let is_limit = matches!(class, ErrorClass::Limit | ErrorClass::Locked) || message.text.contains("delaying request");
     let is_last_server = matches!(message.upstream, Some(UpstreamReport::Down { has_spare: false, .. }));
     let is_client_fault = message.is_client_fault || entry.meaning().has(Tag::ClientStatus);
@@ -263,14 +265,14 @@ fn wording_marks(entry: &LogEntry, wording: Wording) -> [(Mark, bool); 14] {
         (Mark::ClientFault, is_client_fault),
         (Mark::Declined, wording.is_declined),
         (Mark::LastServer, is_last_server),
-        (Mark::NamesRequest, words::named_request(&message.text).is_some()),
+        (Mark::NamesRequest, log_wording::named_request(&message.text).is_some()),
     ]
 }
 
 /// Returns whether the checks of the peer know more than this line.
 fn is_passed_on(entry: &LogEntry) -> bool {
     let message = &entry.message;
-    words::blames_peer(entry)
+    log_wording::blames_peer(entry)
         || entry.peer.is_some() && matches!(message.class, ErrorClass::NotFound | ErrorClass::Denied)
         || message
             .text

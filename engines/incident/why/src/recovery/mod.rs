@@ -10,11 +10,12 @@ use qd_diagnosis::{Fact, Text, text};
 use qd_host_model::evidence::{ErrorClass, UpstreamReport};
 
 use crate::{
-    logs::ServiceLog,
-    path::{Hop, Path, is_same_address},
+    address::is_same_address,
+    path::{Hop, Path},
     scene::Scene,
+    service_log::ServiceLog,
     suspect::{Harm, Strength, Suspect},
-    symptom::{Logged, MAX_COMPARED, MAX_ERROR_OFFSET, RECENT, by_method, failures},
+    symptom::{EndedFailures, Logged, MAX_COMPARED, MAX_ERROR_OFFSET, RECENT, by_method, failures},
 };
 
 /// Fewer failures in a row are common while a share of the requests fails.
@@ -32,20 +33,6 @@ const MIN_STEADY_LINES: usize = 20;
 const MIN_STEADY_TIME: Duration = Duration::from_secs(5);
 /// Lines that come at random leave a pause of this many usual intervals once in 20,000 times.
 const MIN_MISSED_INTERVALS: u32 = 10;
-
-/// Failures that no longer occur.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct EndedFailures {
-    /// A clause: `GET /cart got 502`.
-    pub(crate) text: Text,
-    pub(crate) count: usize,
-    pub(crate) since: Timestamp,
-    pub(crate) until: Timestamp,
-    /// A clause about the change that has ended them, if it is known.
-    pub(crate) repair: Option<Text>,
-    /// Whether a request has succeeded since.
-    pub(crate) is_confirmed: bool,
-}
 
 impl EndedFailures {
     /// Returns the fact about the service at the start of the path.

@@ -1,10 +1,8 @@
-//! Finds services and their settings without a pid, and explains why one is down.
+//! Finds services and their settings without a pid.
 
 mod containers;
 mod names;
-mod state;
 mod supervised;
-mod upstreams;
 
 use qd_diagnosis::{Endpoint, Entity};
 use qd_host_model::Socket;
@@ -13,9 +11,7 @@ pub(crate) use qd_services::settings::ConfigFile;
 use qd_services::settings::Launch;
 use qd_watch_evidence::{ServerClue, configured_server, logged_server, presumed_server};
 
-pub(crate) use self::{
-    containers::ContainerPeers, names::find, state::examine, supervised::supervised_by, upstreams::examine_upstreams,
-};
+pub(crate) use self::{containers::ContainerPeers, names::find, supervised::supervised_by};
 use crate::scene::{Scene, Service};
 
 /// The settings in a service's unit, supervisor, arguments and configuration.

@@ -6,7 +6,7 @@ use qd_diagnosis::Endpoint;
 use qd_watch_evidence::{LogEntry, LoggedRequest};
 
 use super::{Request, Scope, Site, bare_host, is_domain, parse_address};
-use crate::logs::{ServiceLog, named_request};
+use crate::{log_wording::named_request, service_log::ServiceLog};
 
 fn requests(logs: &[ServiceLog]) -> impl Iterator<Item = &LoggedRequest> {
     logs.iter()

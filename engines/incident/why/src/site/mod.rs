@@ -17,8 +17,8 @@ use qd_diagnosis::Endpoint;
 use url::Url;
 
 use crate::{
-    logs::ServiceLog,
-    path::is_same_address,
+    address::is_same_address,
+    service_log::ServiceLog,
     services::{ConfigFile, Settings},
 };
 

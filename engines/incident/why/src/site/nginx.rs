@@ -7,7 +7,7 @@ use qd_inspect::config::nginx::{Config, Directive};
 use regex::{Regex, RegexBuilder};
 
 use super::{Request, Routes, Scope, Target, covers, parse_address};
-use crate::{logs::nginx_config, services::ConfigFile};
+use crate::{nginx::nginx_config, services::ConfigFile};
 
 /// The directives after which another location of the server may handle the request.
 const REDIRECTING: [&str; 5] = ["try_files", "rewrite", "error_page", "auth_request", "mirror"];

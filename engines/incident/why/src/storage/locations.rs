@@ -8,7 +8,7 @@ use qd_inspect::{config::words, files::is_kernel_path};
 use qd_services::settings::setting_lines;
 
 use super::expected_mounts;
-use crate::{inspection::Subject, logs::settings::lines_where};
+use crate::{config_lines::lines_where, inspection::Subject};
 
 /// Bounds the attributes that are read for one service.
 const MAX_LOCATIONS: usize = 128;

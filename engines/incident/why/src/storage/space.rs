@@ -10,7 +10,7 @@ use qd_host_model::evidence::ErrorMessage;
 use super::FileView;
 use crate::{
     inspection::{quote_path, shell_path},
-    logs::is_from_client_of,
+    log_wording::is_from_client_of,
     scene::Service,
 };
 

@@ -11,16 +11,18 @@ use qd_host_model::related_changes;
 use super::{MAX_OBSERVED, Walk, rounds::Observation};
 use crate::{
     Answer, Outcome,
+    address::is_same_address,
     conclude::Conclusion,
     hops::{HopTimes, hop_facts},
     investigation::now,
-    logs::{self, ServiceLog},
+    logs,
     network::Response,
-    path::{Hop, MAX_HOPS, Reason, is_same_address},
+    path::{Hop, MAX_HOPS, Reason},
     recovery::Repair,
     repetition::USUAL_REQUESTS,
     response,
     scene::Scene,
+    service_log::ServiceLog,
     suspect::{Harm, Strength, Suspect},
     symptom::{NOTICEABLE, SLOW, Symptom, Traffic, request_name},
     timing::{self, Breakdown},
@@ -224,12 +226,12 @@ impl Walk<'_> {
         }
         self.examine_responses(&traffic, &responses, &logs);
         if !is_whole_machine {
-            crate::services::examine_upstreams(investigation, &scene, &self.path, &traffic);
+            crate::upstreams::examine_upstreams(investigation, &scene, &self.path, &traffic);
         }
         if traffic.symptom.is_some() {
             crate::guests::examine_hops(investigation, &scene, &self.path);
         }
-        crate::inspection::examine(investigation, &scene, &self.path, &logs, &traffic, self.start);
+        super::inspect::examine(investigation, &scene, &self.path, &logs, &traffic, self.start);
         logs::examine(investigation, &scene, &self.path, &logs, &traffic, self.start);
         if let Some(entry) = self
             .path

@@ -2,6 +2,7 @@
 
 mod assess;
 mod early;
+mod inspect;
 mod rounds;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -16,11 +17,12 @@ use crate::{
     entry::{Entry, local_port, url_endpoint},
     inside,
     investigation::{Investigation, Task},
-    logs::{LogReader, ServiceLog},
+    logs::LogReader,
     network::{self, Reach},
     path::{Hop, Path, Reason},
     scene::{Scene, Service},
-    services,
+    service_log::ServiceLog,
+    service_state,
     watch::Watch,
 };
 
@@ -229,7 +231,7 @@ impl<'a> Walk<'a> {
             let shared = (Arc::clone(scene), service.clone(), hop.endpoint.clone());
             let clue = hop.clue;
             tasks.push(investigation.spawn(service.name(), move |it| {
-                services::examine(it, &shared.0, &shared.1, shared.2.as_ref(), clue)
+                service_state::examine(it, &shared.0, &shared.1, shared.2.as_ref(), clue)
             }));
         }
         self.checked = self.path.hops.len();

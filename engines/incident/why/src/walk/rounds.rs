@@ -15,11 +15,11 @@ use super::{Walk, early};
 use crate::{
     Answer,
     investigation::Task,
-    logs::ServiceLog,
     network::Response,
     repetition::{USUAL_REQUESTS, harmless_requests, is_front_page},
     requests::{OBSERVER_DELAY, Requests},
     scene::Scene,
+    service_log::ServiceLog,
     suspect::Strength,
     symptom::NOTICEABLE,
     timing,

@@ -9,7 +9,7 @@ use qd_catalog::{Catalog, Marker, Program, Role, Tag};
 use qd_core::Timestamp;
 use qd_watch_evidence::LogEntry;
 
-use crate::logs::{ServiceLog, is_local_refusal};
+use crate::{log_wording::is_local_refusal, service_log::ServiceLog};
 
 /// The result that one entry reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,15 +13,12 @@ use qd_diagnosis::{
 };
 use qd_host_model::evidence::ErrorClass;
 
-use super::{
-    FailedWork,
-    attempts::{Attempt, AttemptKind},
-};
+use super::attempts::{Attempt, AttemptKind};
 use crate::{
-    logs::is_local_refusal,
-    recovery::{EndedFailures, have_ceased},
+    log_wording::is_local_refusal,
+    recovery::have_ceased,
     suspect::Harm,
-    symptom::{MAX_COMPARED, RECENT, Symptom},
+    symptom::{EndedFailures, FailedWork, MAX_COMPARED, RECENT, Symptom},
 };
 
 /// Levels and refusals are weaker evidence than a known failure, and need more lines.

@@ -28,9 +28,9 @@ use self::{
 };
 use crate::{
     investigation::Investigation,
-    logs::ServiceLog,
     path::Path,
     scene::{Scene, Service},
+    service_log::ServiceLog,
     suspect::Harm,
     symptom::{MIN_SUCCESSES, RECENT, Traffic},
 };
@@ -40,22 +40,6 @@ const SPOOL_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_SUCCESS_AGE: Duration = Duration::from_secs(60);
 /// A single request may be a monitor's, or the greeting for our own connection.
 const MIN_REQUESTS: u64 = 2;
-
-/// The texts of the log lines that a symptom counts as failures.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct FailedWork(BTreeSet<String>);
-
-impl FailedWork {
-    pub(crate) fn contains(&self, entry: &LogEntry) -> bool {
-        self.0.contains(&entry.message.text)
-    }
-
-    /// Returns whether an entry is the refusal of a client that has no part in these failures.
-    pub(crate) fn is_strangers(&self, entry: &LogEntry) -> bool {
-        let is_client_fault = || entry.message.is_client_fault || entry.meaning().has(Tag::ClientFault);
-        !self.0.is_empty() && !self.contains(entry) && is_client_fault()
-    }
-}
 
 /// A running service at the start of the path.
 struct Subject<'a> {

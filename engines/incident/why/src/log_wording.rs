@@ -33,17 +33,17 @@ pub(crate) fn rejection_status(entry: &LogEntry) -> Option<u16> {
     }
 }
 
-pub(super) fn is_detail(text: &str) -> bool {
+pub(crate) fn is_detail(text: &str) -> bool {
     Catalog::current().classify(None, None, text).has(Tag::Detail)
 }
 
-pub(super) fn is_network(class: ErrorClass) -> bool {
+pub(crate) fn is_network(class: ErrorClass) -> bool {
     use ErrorClass::{Lookup, Refused, Reset, TimedOut, Unreachable};
     matches!(class, Lookup | Refused | Reset | TimedOut | Unreachable)
 }
 
 /// Returns whether an entry only reports that another service failed.
-pub(super) fn blames_peer(entry: &LogEntry) -> bool {
+pub(crate) fn blames_peer(entry: &LogEntry) -> bool {
     is_network(entry.message.class) || entry.meaning().has(Tag::PeerFailure)
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn is_local_refusal(entry: &LogEntry) -> bool {
 }
 
 /// Returns whether a caller quotes an error of its server. Each puts its own prefix before it.
-pub(super) fn repeats(caller: &str, server: &str) -> bool {
+pub(crate) fn repeats(caller: &str, server: &str) -> bool {
     let words = Vec::from_iter(
         server
             .split(" at character ")
@@ -100,7 +100,7 @@ pub(crate) fn is_from_client_of(program: Option<&str>, error: &str) -> bool {
 }
 
 /// Returns the words that all occurrences of a message share.
-pub(super) fn template(entry: &LogEntry) -> String {
+pub(crate) fn template(entry: &LogEntry) -> String {
     let text = &entry.message.text;
     let is_fixed = |word: &&str| !word.contains(|c: char| c.is_ascii_digit() || "@<".contains(c));
     let mut template = String::from_iter(own_words(text).split_inclusive(' ').filter(is_fixed));
@@ -110,27 +110,27 @@ pub(super) fn template(entry: &LogEntry) -> String {
 
 /// The properties of a line's wording.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Wording {
+pub(crate) struct Wording {
     /// Whether it reports a failure or a refusal.
-    pub(super) is_trouble: bool,
-    pub(super) is_rejection: bool,
+    pub(crate) is_trouble: bool,
+    pub(crate) is_rejection: bool,
     /// Whether a client is refused for a reason on this machine.
-    pub(super) is_local_refusal: bool,
-    pub(super) is_bad_input: bool,
-    pub(super) is_local_login: bool,
+    pub(crate) is_local_refusal: bool,
+    pub(crate) is_bad_input: bool,
+    pub(crate) is_local_login: bool,
     /// Whether a part of the configuration was not applied.
-    pub(super) is_declined: bool,
-    pub(super) is_generic: bool,
+    pub(crate) is_declined: bool,
+    pub(crate) is_generic: bool,
     /// Whether a proxy reports only that its upstream failed.
-    pub(super) is_relay: bool,
+    pub(crate) is_relay: bool,
     /// Whether it ends the start of a server.
-    pub(super) is_ready: bool,
+    pub(crate) is_ready: bool,
     /// Whether it reports a unit of work that succeeded.
-    pub(super) is_success: bool,
+    pub(crate) is_success: bool,
 }
 
 impl Wording {
-    pub(super) fn new(entry: &LogEntry) -> Self {
+    pub(crate) fn new(entry: &LogEntry) -> Self {
         let (message, meaning) = (&entry.message, entry.meaning());
         // A stack trace's cause follows the ellipsis. An exception without a message only wraps the next one.
         let is_generic = match own_words(&message.text).split_once('…') {

@@ -13,11 +13,11 @@ use qd_os::text::shell_quote;
 use qd_watch_evidence::{ServerClue, cron_jobs, postmortem};
 use qd_watch_rules::{explain_exit, quote};
 
-use super::{settings, supervised_by};
 use crate::{
     investigation::Investigation,
     logs::{advice, locks},
     scene::{Scene, Service, bound_endpoint},
+    services::{settings, supervised_by},
     suspect::{Harm, Strength, Suspect},
 };
 

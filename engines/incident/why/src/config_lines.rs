@@ -6,21 +6,24 @@ use qd_catalog::Catalog;
 use qd_diagnosis::{Text, text};
 use qd_watch_rules::quote;
 
-use super::sites::{applies_to, nginx_config};
-use crate::{services::Settings, suspect::Suspect};
+use crate::{
+    nginx::{applies_to, nginx_config},
+    services::Settings,
+    suspect::Suspect,
+};
 
 const MAX_LINES: usize = 3;
 const MAX_LINE_CHARS: usize = 140;
 
 /// The position of a line in a service's files. It has no text, so the line may have a secret.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
-    pub(super) path: &'a str,
-    pub(super) number: usize,
+pub(crate) struct Place<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) number: usize,
 }
 
 impl Place<'_> {
-    pub(super) fn text(self) -> Text {
+    pub(crate) fn text(self) -> Text {
         text!("{}, line {}", self.path, self.number)
     }
 }
@@ -54,7 +57,7 @@ impl ConfigLine<'_> {
     }
 
     /// Returns whether it sets a variable, whose value may be a secret under any name.
-    pub(super) fn is_environment(&self, settings: &Settings) -> bool {
+    pub(crate) fn is_environment(&self, settings: &Settings) -> bool {
         let is_in_file = settings.environment_files.iter().any(|path| path == self.path);
         is_in_file || self.path.ends_with(".env") || self.text.starts_with("Environment=")
     }
@@ -74,7 +77,7 @@ fn quote_line(line: &str) -> String {
     }
 }
 
-pub(super) fn names(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && !"_.-".contains(c))
         .filter(|it| !it.is_empty())
 }
@@ -96,7 +99,7 @@ fn active_lines(settings: &Settings, test: impl Fn(&str) -> bool) -> impl Iterat
 }
 
 /// Returns the positions of the active lines that pass a test.
-pub(super) fn places(settings: &Settings, test: impl Fn(&str) -> bool) -> impl Iterator<Item = Place<'_>> {
+pub(crate) fn places(settings: &Settings, test: impl Fn(&str) -> bool) -> impl Iterator<Item = Place<'_>> {
     active_lines(settings, test).map(|(place, _)| place)
 }
 
