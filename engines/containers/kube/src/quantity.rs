@@ -3,7 +3,7 @@
 use qd_core::kube_quantity::parse_quantity;
 use serde::{Deserialize, Deserializer};
 
-use crate::table::nullable;
+use crate::json::nullable;
 
 const MEBIBYTE: f64 = 1_048_576.0;
 
