@@ -15,7 +15,7 @@ use qd_search_live::TreeWatcher;
 
 use crate::{BuildRequest, BuildSnapshot, Listener, Phase, Plan, Update, tracker::Tracker};
 
-const UNWATCHED_DIRECTORIES: [&str; 4] = ["node_modules", ".qd", ".turbo", qd_build_buck::OUTPUT_DIRECTORY];
+const UNWATCHED_DIRECTORIES: [&str; 4] = ["node_modules", ".qd", ".turbo", crate::buck::OUTPUT_DIRECTORY];
 /// The limit on consecutive builds that each changed their own inputs.
 const MAX_SELF_TRIGGERED_BUILDS: usize = 4;
 

@@ -3,8 +3,8 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_build_graph::{CancelToken, Digest, PlanError, RemoteCache, RemoteError, RunOptions};
-use qd_build_turbo::LocalCacheSettings;
 
+use crate::turbo::LocalCacheSettings;
 use crate::{BuildRequest, variables};
 
 /// The size limit for `TURBO_CACHE_MAX_SIZE=0`, which turns eviction off.

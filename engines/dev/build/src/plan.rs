@@ -7,12 +7,12 @@ use std::{
 };
 
 use qd_build_graph::{Action, CacheStatus, Executor, Graph, Operation, PARENTS_VARIABLE, PlanError, RunOptions};
-use qd_build_remote::{HttpCache, HttpCacheConfig, ReapiConfig, ReapiExecutor};
-use qd_build_turbo::{EnvMode, Environment, Repository};
 use qd_os::text::shell_quote;
 use serde_json::{Value, json};
 
+use crate::remote::{HttpCache, HttpCacheConfig, ReapiConfig, ReapiExecutor};
 use crate::request::{BuildRequest, Project, parse_jobs, processors};
+use crate::turbo::{EnvMode, Environment, Repository};
 use crate::{Listener, cache, tracker::Tracker};
 
 /// turbo's default. Projects rely on it to run more servers and watchers than there are CPUs.
@@ -26,9 +26,9 @@ pub struct Plan {
     /// The problems that do not prevent the build.
     pub warnings: Vec<String>,
     /// The requested BUCK targets.
-    pub targets: Vec<qd_build_buck::Target>,
+    pub targets: Vec<crate::buck::Target>,
     /// The front end's own plan, without its actions, if the project has a turbo.json.
-    pub(crate) turbo: Option<(Repository, qd_build_turbo::Plan)>,
+    pub(crate) turbo: Option<(Repository, crate::turbo::Plan)>,
 }
 
 /// A name that can be built.
@@ -42,11 +42,11 @@ pub struct Target {
     pub description: String,
 }
 
-fn turbo_error(error: qd_build_turbo::Error) -> PlanError {
+fn turbo_error(error: crate::turbo::Error) -> PlanError {
     PlanError::at(error.location, error.message)
 }
 
-fn buck_error(error: qd_build_buck::Error) -> PlanError {
+fn buck_error(error: crate::buck::Error) -> PlanError {
     PlanError::at(error.location, error.message)
 }
 
@@ -70,9 +70,9 @@ pub fn list_targets(request: &BuildRequest, cancel: &AtomicBool) -> Result<Vec<T
             add(task.name, "task".to_owned(), description);
         }
     }
-    let root = qd_build_buck::find_root(&request.directory);
+    let root = crate::buck::find_root(&request.directory);
     if let Some(root) = root.filter(|_| request.is_buck() || request.options.targets.is_empty()) {
-        for target in qd_build_buck::list_targets(&request.for_buck(&root), cancel).map_err(buck_error)? {
+        for target in crate::buck::list_targets(&request.for_buck(&root), cancel).map_err(buck_error)? {
             add(
                 target.label,
                 target.rule,
@@ -195,7 +195,7 @@ impl Plan {
                 "TURBO_LOG_FILE is unsupported: unset it, and redirect the output of --json",
             ));
         }
-        let mut turbo = qd_build_turbo::Request::default();
+        let mut turbo = crate::turbo::Request::default();
         (turbo.is_dry, turbo.is_parallel, turbo.has_terminal) = (is_dry, flags.parallel, request.has_terminal);
         turbo.global_dependencies.clone_from(&flags.global_deps);
         turbo.cleans_outputs = flags.clean_outputs;
@@ -270,7 +270,7 @@ impl Plan {
         if flags.targets.is_empty() {
             return Err(invalid("no target is given: name one, or //... for all"));
         }
-        let mut plan = qd_build_buck::plan(&request.for_buck(root), cancel).map_err(buck_error)?;
+        let mut plan = crate::buck::plan(&request.for_buck(root), cancel).map_err(buck_error)?;
         if flags.test && plan.targets.iter().all(|target| target.test.is_none()) {
             return Err(invalid(format_args!("no tests found in {}", flags.targets.join(" "))));
         }

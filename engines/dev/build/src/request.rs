@@ -187,12 +187,12 @@ impl BuildRequest {
             (name.contains("//") || name.starts_with(':') || name.ends_with("...")) && !name.contains('#')
         };
         let missing = |file| PlanError::new(format!("{file} not found in {} or above it", directory.display()));
-        let buck = || qd_build_buck::find_root(directory).map(Project::Buck);
+        let buck = || crate::buck::find_root(directory).map(Project::Buck);
         if targets.iter().any(|name| is_label(&name)) {
             let fix = "create an empty one in the project's root";
             return buck().ok_or_else(|| PlanError::new(format!("{}: {fix}", missing(".buckconfig"))));
         }
-        let turbo = qd_build_turbo::find_root(directory).map(Project::Turbo);
+        let turbo = crate::turbo::find_root(directory).map(Project::Turbo);
         turbo.or_else(buck).ok_or_else(|| missing("turbo.json or .buckconfig"))
     }
 
@@ -214,8 +214,8 @@ impl BuildRequest {
         secrets
     }
 
-    pub(crate) fn for_buck(&self, root: &Path) -> qd_build_buck::Request {
-        let mut request = qd_build_buck::Request::default();
+    pub(crate) fn for_buck(&self, root: &Path) -> crate::buck::Request {
+        let mut request = crate::buck::Request::default();
         request.directory = self
             .directory
             .strip_prefix(root)

@@ -1,0 +1,5 @@
+//! The integration tests of `qd-build`.
+
+mod build;
+mod remote;
+mod turbo;
