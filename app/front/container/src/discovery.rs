@@ -10,7 +10,7 @@ pub(crate) const IMAGES: TargetFinder = TargetFinder::new("vm", |_| images().ite
 
 /// Returns whether there is a daemon's socket or a local container.
 fn has_containers() -> bool {
-    use qd_container_local::Store;
+    use qd_container::daemonless::Store;
 
     let user_dir = qd_os::xdg::runtime_dir();
     let dirs = [system_path("run"), system_path("var/run")].into_iter().chain(user_dir);

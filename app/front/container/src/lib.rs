@@ -32,7 +32,7 @@ pub const FRONT: Front = Front::new(
 );
 
 fn oci_runtime() -> CheckResult {
-    match qd_container_local::find_runtime() {
+    match qd_container::daemonless::find_runtime() {
         Ok(path) => Passed(format!("containers run on {}", path.display())),
         Err(e) => Warning(e.to_string()),
     }

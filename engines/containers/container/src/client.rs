@@ -6,9 +6,9 @@ use bollard::query_parameters::{
     KillContainerOptions, RemoveContainerOptions, RestartContainerOptions, StopContainerOptions,
 };
 use futures::{FutureExt, StreamExt, TryFutureExt, future::join_all, stream};
-use qd_container_local::Store;
 use serde_json::Value;
 
+use crate::daemonless::Store;
 use crate::{
     Container, ContainerRow, Endpoint, Error, Usage,
     cri::Runtime,

@@ -7,9 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_container_local::Store;
 use serde_json::Value;
 
+use crate::daemonless::Store;
 use crate::{
     Endpoint, Error, TlsConfig,
     cri::sockets::{self, Tolerance},

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, str::FromStr};
 
-use qd_container_local::Store;
+use crate::daemonless::Store;
 
 use crate::{Error, SshAddress, cri};
 

@@ -34,7 +34,7 @@ pub enum Error {
     Protocol(String),
     /// An operation on a local container failed.
     #[error(transparent)]
-    Local(qd_container_local::Error),
+    Local(crate::daemonless::Error),
     /// Reading or writing a stream failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -72,10 +72,10 @@ impl From<BollardError> for Error {
     }
 }
 
-impl From<qd_container_local::Error> for Error {
-    fn from(error: qd_container_local::Error) -> Self {
+impl From<crate::daemonless::Error> for Error {
+    fn from(error: crate::daemonless::Error) -> Self {
         match error {
-            qd_container_local::Error::NotFound(key) => Self::NotFound(key),
+            crate::daemonless::Error::NotFound(key) => Self::NotFound(key),
             other => Self::Local(other),
         }
     }

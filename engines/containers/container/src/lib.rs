@@ -1,4 +1,4 @@
-//! Lists and controls the containers of Docker, Podman, the runtimes of Kubernetes and [`qd_container_local`].
+//! Lists and controls the containers of Docker, Podman, the runtimes of Kubernetes and [`daemonless`].
 //!
 //! An [`Endpoint`] names one source of containers, and a [`Client`] talks to it. A [`ClientSet`] connects to the
 //! endpoints that the settings select, for one command. The [`ContainerEngine`] follows them for a pane.
@@ -10,6 +10,7 @@
 mod client;
 mod cri;
 mod daemon;
+pub mod daemonless;
 mod discovery;
 mod endpoint;
 mod engine;

@@ -2,9 +2,9 @@
 
 use std::time::UNIX_EPOCH;
 
-use qd_container_local::{Container, Network, RemoveOptions, Store};
 use serde_json::{Value, json};
 
+use crate::daemonless::{Container, Network, RemoveOptions, Store};
 use crate::{Endpoint, Error, Operation, Resource, ResourceKind, resource::ListParser, usage::Sample};
 
 /// Describes a container with the field names of `docker inspect`.
@@ -91,7 +91,7 @@ pub(crate) fn perform(store: &Store, id: &str, operation: &Operation) -> Result<
         Operation::Start => store.start(id),
         Operation::Stop(timeout) => store.stop(id, timeout.unwrap_or(default)),
         Operation::Restart(timeout) => store.restart(id, timeout.unwrap_or(default)),
-        Operation::Kill(signal) => store.kill(id, qd_container_local::parse_signal(signal)?),
+        Operation::Kill(signal) => store.kill(id, crate::daemonless::parse_signal(signal)?),
         Operation::Pause => store.pause(id),
         Operation::Unpause => store.resume(id),
         &Operation::Remove { force, volumes } => {

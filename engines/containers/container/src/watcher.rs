@@ -9,7 +9,6 @@ use std::{
 use bollard::query_parameters::EventsOptions;
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
-use qd_container_local::Store;
 use qd_core::{Clock, Context, Hub, Record, RecordBuilder, Severity, SourceId};
 use tokio::{
     io::AsyncReadExt,
@@ -18,6 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use crate::daemonless::Store;
 use crate::{
     Client, Container, ContainerEngine, ContainerRow, Endpoint, Error, Snapshot,
     client::{Backend, ContainerMap, MAX_CONCURRENT_REQUESTS, MAX_CONCURRENT_SAMPLES, blocking},

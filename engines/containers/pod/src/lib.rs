@@ -10,6 +10,7 @@ mod events;
 mod guest;
 mod ignored;
 mod image;
+pub mod kubelet;
 mod log;
 mod log_reader;
 mod manifest;

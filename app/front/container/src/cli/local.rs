@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_command::{Cli, Failure, action, output, pane};
-use qd_container_local::{Config, Error, RemoveOptions, Store, find_runtime, resolve_runtime};
+use qd_container::daemonless::{Config, Error, RemoveOptions, Store, find_runtime, resolve_runtime};
 use qd_core::Bytes;
 use qd_image::{Platform, PullOptions, PullPolicy};
 

@@ -13,7 +13,7 @@ pub(crate) struct OciArgs {
 }
 
 pub(crate) fn run(args: &OciArgs) -> Result<(), Failure> {
-    let runtime = qd_container_local::find_runtime().map_err(Failure::failed)?;
+    let runtime = qd_container::daemonless::find_runtime().map_err(Failure::failed)?;
     // Parsing drops a leading `--` and qd's own flags, so the original words are used where their start is certain.
     let mut original = std::env::args_os().skip(1);
     let arguments = if original.next().is_some_and(|word| word == "oci") {

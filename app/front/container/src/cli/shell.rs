@@ -9,8 +9,8 @@ use std::{
 
 use clap::Args;
 use qd_command::{Failure, RawModeGuard, ResultExt, output, refuse_unused_input};
+use qd_container::daemonless::Store;
 use qd_container::{Client, Container, Endpoint, Error, ExecIo, ExecOptions};
-use qd_container_local::Store;
 use rustix::termios::tcgetwinsize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 use tokio::sync::{oneshot, watch};
@@ -164,7 +164,7 @@ async fn find_running(
 }
 
 /// Replaces this process. Returns only if that fails.
-fn replace_process(command: Result<Vec<String>, qd_container_local::Error>) -> Result<(), Failure> {
+fn replace_process(command: Result<Vec<String>, qd_container::daemonless::Error>) -> Result<(), Failure> {
     let command = command.map_err(Failure::failed)?;
     let [program, arguments @ ..] = &command[..] else {
         return Err(Failure::failed("the command is empty"));

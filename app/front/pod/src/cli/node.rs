@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_command::{Cli, Failure, output, pane, session};
 use qd_core::{EngineState, Handle, Overflow, RealClock, Record, SourceId, Supervisor, TimeContext};
-use qd_pod_node::{HostConfig, PodHost};
+use qd_pod::kubelet::{HostConfig, PodHost};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use qd_pane::{
     view::{EngineGuard, new_tab, pane_spec, refused},
 };
 use qd_pod::PodSnapshot;
-use qd_pod_node::{Command, Error, HostConfig, PodHost};
+use qd_pod::kubelet::{Command, Error, HostConfig, PodHost};
 use qd_ui::Role;
 
 const BOOLEAN: FieldKind = FieldKind::Choice(&["true", "false"]);

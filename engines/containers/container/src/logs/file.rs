@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
-use qd_container_local::Store;
 use qd_core::{Clock, RealClock, Timestamp};
 use qd_os::socket::is_same_file;
 use tokio::sync::mpsc;
 
 use super::{LineJoiner, LogLine, LogOptions};
+use crate::daemonless::Store;
 use crate::{Error, model::parse_time};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);

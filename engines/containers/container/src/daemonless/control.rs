@@ -12,7 +12,7 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{
+use crate::daemonless::{
     Container, Error, Network, State, Store, cgroup,
     error::IoContext,
     process::{Process, create_mount_namespace, is_rootless, kill_by_mount, wait_until},

@@ -10,7 +10,7 @@ use std::{
 
 use rustix::mount::MountFlags;
 
-use crate::{Container, Error, Network, cgroup, error::IoContext, pasta, process::is_rootless};
+use crate::daemonless::{Container, Error, Network, cgroup, error::IoContext, pasta, process::is_rootless};
 
 pub(crate) const ETC_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 const COPY_MARKER: &str = "copied";

@@ -1,6 +1,6 @@
 //! Feeds the WASI pod runner from manifests, or from a cluster as a Kubernetes node.
 //!
-//! [`PodHost`] is the engine for both. It owns a [`qd_pod::Runner`], whose records it passes on.
+//! [`PodHost`] is the engine for both. It owns a [`crate::Runner`], whose records it passes on.
 //!
 //! A node is a set of independent loops, so that an outage of the API server delays only the reports. The watch applies
 //! pods to the runner, and each status is patched until the server has it. The node stores nothing itself: after a
@@ -28,7 +28,7 @@ pub enum Error {
     Kube(#[from] qd_kube_client::Error),
     /// A manifest is invalid.
     #[error(transparent)]
-    Manifest(#[from] qd_pod::ManifestError),
+    Manifest(#[from] crate::ManifestError),
     /// The runner failed or refused a command.
     #[error("{0}")]
     Runner(String),

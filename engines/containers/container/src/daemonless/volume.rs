@@ -7,7 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Config, Error, Mount, error::IoContext};
+use crate::daemonless::{Config, Error, Mount, error::IoContext};
 
 const MAX_SYMLINKS: usize = 40;
 /// Docker's options for a bind mount. At most one of each group is allowed.

@@ -6,9 +6,9 @@ use qd_core::Timestamp;
 use qd_image::IdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, PortMapping, cgroup::Cgroup};
+use crate::daemonless::{Error, PortMapping, cgroup::Cgroup};
 
-/// A container in a [`Store`](crate::Store).
+/// A container in a [`Store`](crate::daemonless::Store).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Container {
     /// 64 hexadecimal digits.

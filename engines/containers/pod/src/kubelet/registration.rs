@@ -4,10 +4,10 @@ use std::{net::SocketAddr, path::Path};
 
 use jiff::Timestamp;
 use qd_kube_client::{Client, Error as KubeError, PatchType};
-use qd_pod::ARCH;
 use serde_json::{Value, json};
 
-use crate::{Error, api::replacing};
+use crate::ARCH;
+use crate::kubelet::{Error, api::replacing};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const LEASE_SECONDS: u32 = 40;

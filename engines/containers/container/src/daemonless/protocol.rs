@@ -16,7 +16,7 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Store, error::IoContext};
+use crate::daemonless::{Error, Store, error::IoContext};
 
 const MAX_MESSAGE_SIZE: usize = 64 << 10;
 

@@ -11,22 +11,22 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use qd_core::{Context, EngineHandle, Overflow, Record, Sender, Severity, Supervisor};
 use qd_kube_client::{Client, ClientConfig, Error as KubeError, ListQuery, WatchEvent};
-use qd_pod::{
-    ARCH, Command as RunnerCommand, CommandError, PodRequest, PodSnapshot, Runner,
-    k8s_openapi::api::core::v1::{Pod, PodStatus},
-};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
 
-use crate::{
+use crate::kubelet::{
     Command, Error, HostConfig, NodeState, PodHost,
     api::{self, ClusterResources, RETRIES},
     config::NodeConfig,
     endpoint::Endpoint,
     host::{Reporter, call},
     registration::{Registration, node_name},
+};
+use crate::{
+    ARCH, Command as RunnerCommand, CommandError, PodRequest, PodSnapshot, Runner,
+    k8s_openapi::api::core::v1::{Pod, PodStatus},
 };
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);

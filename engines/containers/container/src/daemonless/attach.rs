@@ -10,7 +10,7 @@ use libc::{SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use rustix::termios::{self, OptionalActions, Termios};
 use signal_hook::iterator::Signals;
 
-use crate::{Error, Store, error::IoContext, protocol::MonitorClient};
+use crate::daemonless::{Error, Store, error::IoContext, protocol::MonitorClient};
 
 /// The previous mode of the terminal on standard input, which is restored on drop.
 struct RawModeGuard(Termios);

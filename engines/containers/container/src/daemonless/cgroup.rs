@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Limits, Usage, error::IoContext, process::wait_until};
+use crate::daemonless::{Error, Limits, Usage, error::IoContext, process::wait_until};
 
 const ROOT: &str = "/sys/fs/cgroup";
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);

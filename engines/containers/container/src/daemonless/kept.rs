@@ -16,7 +16,7 @@ use std::{
 
 use rustix::mount::UnmountFlags;
 
-use crate::{
+use crate::daemonless::{
     Container, Error, Mount, Store,
     error::IoContext,
     process::{create_mount_namespace, is_rootless},

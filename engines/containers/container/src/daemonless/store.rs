@@ -14,7 +14,7 @@ use qd_os::{
 };
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
-use crate::{
+use crate::daemonless::{
     Container, Error, Network, State,
     error::IoContext,
     process::{Process, boot_id},
@@ -207,7 +207,7 @@ impl Store {
             Err(error) => invalid(error.to_string()),
         };
         container.id = id.to_owned();
-        container.log_file = self.bundle(id).join(crate::log::FILE_NAME);
+        container.log_file = self.bundle(id).join(crate::daemonless::log::FILE_NAME);
         Ok(container)
     }
 
@@ -263,7 +263,7 @@ mod tests {
     use std::{process::Command, time::Duration};
 
     use super::*;
-    use crate::{RemoveOptions, model::RunInfo};
+    use crate::daemonless::{RemoveOptions, model::RunInfo};
 
     const FORCE: RemoveOptions = RemoveOptions {
         force: true,
@@ -335,7 +335,8 @@ mod tests {
 
     #[test]
     fn a_stored_container_keeps_the_hosts_network() {
-        let config: crate::Config = serde_json::from_str(r#"{"image": "redis", "network": "host"}"#).unwrap();
+        let config: crate::daemonless::Config =
+            serde_json::from_str(r#"{"image": "redis", "network": "host"}"#).unwrap();
         assert_eq!(config.network, Network::Host);
     }
 

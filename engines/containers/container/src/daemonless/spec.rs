@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Pid;
 use serde_json::{Value, json};
 
-use crate::{Config, Container, Error, Network, cgroup, rootfs, seccomp};
+use crate::daemonless::{Config, Container, Error, Network, cgroup, rootfs, seccomp};
 
 /// All capabilities, in the kernel's order.
 const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP \

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Config, Error};
+use crate::daemonless::{Config, Error};
 
 /// Each port takes two of pasta's arguments.
 const MAX_PORTS: usize = 4096;

@@ -14,7 +14,7 @@ use rustix::{
     thread::UnshareFlags,
 };
 
-use crate::{Container, Error, error::IoContext};
+use crate::daemonless::{Container, Error, error::IoContext};
 
 /// The names of signals 1 to 31 on x86-64 and aarch64.
 const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT \

@@ -1,4 +1,4 @@
-//! The crate's error type.
+//! The error of operations on containers without a daemon.
 
 use std::{fmt::Display, io};
 

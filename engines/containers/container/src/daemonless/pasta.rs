@@ -12,7 +12,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, getegid, set_parent_process_death_signal};
 
-use crate::{
+use crate::daemonless::{
     Error, PortMapping, Protocol,
     error::IoContext,
     process::{Process, wait_until},

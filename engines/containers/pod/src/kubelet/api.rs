@@ -4,17 +4,17 @@ use std::{collections::HashMap, convert::Infallible, time::Duration};
 
 use qd_core::{Receiver, Record, Severity, retry::RetryPolicy};
 use qd_kube_client::{Client, Error, PatchType, percent_encode};
-use qd_pod::{
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::kubelet::host::Reporter;
+use crate::{
     PodSnapshot, ResourceError, ResourceFuture, Resources, TokenRequest,
     k8s_openapi::{
         api::core::v1::{ConfigMap, Secret},
         serde::de::DeserializeOwned,
     },
 };
-use serde_json::{Value, json};
-use tokio::time::sleep;
-
-use crate::host::Reporter;
 
 /// The longest delay is a small part of the 40 s after which the cluster gives up on a silent node.
 pub(crate) const RETRIES: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(4));

@@ -19,7 +19,7 @@ use rustix::{
     thread::UnshareFlags,
 };
 
-use crate::{
+use crate::daemonless::{
     Container, Error, Network, State, Store, attach, cgroup,
     control::{active_process, release_leftovers},
     error::{ENGINE_FAILURE, IoContext},

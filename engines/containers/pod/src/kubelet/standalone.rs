@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use qd_core::{Context, EngineHandle, Supervisor};
-use qd_pod::{
-    Command as RunnerCommand, Manifests, PodRequest, ResourceFuture, Resources, Runner, TokenRequest,
-    k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret},
-};
 
-use crate::{
+use crate::kubelet::{
     Command, Error, HostConfig, PodHost,
     host::{Reporter, call},
+};
+use crate::{
+    Command as RunnerCommand, Manifests, PodRequest, ResourceFuture, Resources, Runner, TokenRequest,
+    k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret},
 };
 
 /// The manifests that were loaded last.

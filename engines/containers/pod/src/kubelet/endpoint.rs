@@ -11,7 +11,6 @@ use hyper_util::{rt::TokioExecutor, server::conn::auto};
 use qd_core::{Clock, EngineHandle, RealClock, Timestamp};
 use qd_http::HttpServer;
 use qd_kube_client::Client;
-use qd_pod::{LogError, LogOptions, LogReader, Runner};
 use serde_json::json;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -23,7 +22,8 @@ use tokio_rustls::{
     rustls::{self, pki_types::CertificateDer},
 };
 
-use crate::{Error, api::RETRIES, config::NodeConfig, host::Reporter};
+use crate::kubelet::{Error, api::RETRIES, config::NodeConfig, host::Reporter};
+use crate::{LogError, LogOptions, LogReader, Runner};
 
 /// The limit for a handshake, for a request's headers, and for the whole connection of a client that is not allowed.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

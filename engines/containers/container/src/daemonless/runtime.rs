@@ -11,7 +11,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{
+use crate::daemonless::{
     Container, Error,
     cgroup::Cgroup,
     error::{ENGINE_FAILURE, IoContext},

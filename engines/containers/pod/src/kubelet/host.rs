@@ -7,9 +7,9 @@ use qd_core::{
     Clock, Context, Engine, EngineHandle, EngineState, Handle, Hub, Overflow, Policy, Receiver, Record, RecordBuilder,
     Schema, Severity, SourceId, Supervisor, WatchCell, supervise::Restart,
 };
-use qd_pod::{PodSnapshot, Runner, RunnerConfig};
 
-use crate::{Error, HostConfig, node, standalone};
+use crate::kubelet::{Error, HostConfig, node, standalone};
+use crate::{PodSnapshot, Runner, RunnerConfig};
 
 const RECORD_QUEUE_CAPACITY: usize = 8192;
 
@@ -183,6 +183,6 @@ impl Reporter {
 }
 
 /// Sends a command to a runner and waits for its effect.
-pub(crate) async fn call(runner: &EngineHandle<Runner>, command: qd_pod::Command) -> Result<(), Error> {
+pub(crate) async fn call(runner: &EngineHandle<Runner>, command: crate::Command) -> Result<(), Error> {
     runner.ask(command).await.map_err(Error::runner)?.map_err(Error::runner)
 }

@@ -5,7 +5,7 @@ use std::{fs::File, io::Read};
 use qd_image::{Image, RunConfig};
 use qd_os::private;
 
-use crate::{
+use crate::daemonless::{
     Config, Container, Error, Limits, Network, Store, cgroup,
     error::IoContext,
     log,

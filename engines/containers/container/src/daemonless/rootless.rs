@@ -11,7 +11,7 @@ use std::{
 use qd_image::{IdMap, Image, Rootfs, User, UserNamespace};
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::daemonless::{
     Container, Error, Network, Store,
     error::IoContext,
     process::{create_user_namespace, is_rootless},

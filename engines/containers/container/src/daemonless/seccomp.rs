@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use crate::spec::words;
+use crate::daemonless::spec::words;
 
 const ALLOWED: &[&str] = &[
     // Files and descriptors.

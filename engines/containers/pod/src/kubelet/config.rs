@@ -7,14 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use qd_pod::{Resources, RunnerConfig};
+use crate::{Resources, RunnerConfig};
 
-use crate::Error;
+use crate::kubelet::Error;
 
 /// The common name of the certificate that kubeadm gives the API server for requests to kubelets.
 const KUBEADM_CLIENT: &str = "kube-apiserver-kubelet-client";
 
-/// The configuration of a [`PodHost`](crate::PodHost).
+/// The configuration of a [`PodHost`](crate::kubelet::PodHost).
 #[derive(Debug, Clone)]
 pub struct HostConfig {
     pub(crate) files: Vec<PathBuf>,
