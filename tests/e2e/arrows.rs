@@ -222,7 +222,7 @@ fn the_crates_of_the_diagnosis_keep_their_order() {
         &["qd-diagnosis"],
         &["qd-host-model"],
         &["qd-logs-entry", "qd-logs-source", "qd-inspect", "qd-catalog"],
-        &["qd-host-events", "qd-host-sampler"],
+        &["qd-host-sampler"],
         &["qd-services"],
         &["qd-service-logs"],
         &["qd-host-discovery", "qd-watch-evidence", "qd-watch-rules"],
@@ -273,7 +273,7 @@ fn only_one_crate_reads_proc_for_the_diagnosis() {
     for (path, code) in &sources {
         let mut reads = direct_reads(code);
         // The proc connector subscribes to events, and sends no request that qd-inspect's client could.
-        reads.retain(|mark| !(mark.ends_with("NETLINK") && path.ends_with("events/src/connector.rs")));
+        reads.retain(|mark| !(mark.ends_with("NETLINK") && path.ends_with("events/connector.rs")));
         found.extend(
             reads
                 .iter()

@@ -6,6 +6,7 @@
 mod cgroup;
 mod descriptors;
 mod devices;
+pub mod events;
 mod mounts;
 mod process;
 mod scope;
@@ -22,11 +23,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_host_events::EventWatcher;
 use qd_host_model::{Sample, details::SampleDetails};
 pub use qd_inspect::sockets::{SocketActivity, socket_activity, tcp_connections};
 use qd_inspect::{Dir, Root, kernel};
 
+use crate::events::EventWatcher;
 use crate::{
     cgroup::CgroupTable,
     descriptors::DescriptorIndex,

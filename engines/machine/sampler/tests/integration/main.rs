@@ -4,6 +4,7 @@
 
 mod cgroups;
 mod details;
+mod events;
 mod fixture;
 mod formats;
 mod live;

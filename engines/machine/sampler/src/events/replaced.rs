@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_host_model::{Process, ProcessExit, Sample};
 
-use crate::by_pid;
+use crate::events::by_pid;
 
 /// The most ended processes that are examined in one sample.
 const MAX_CANDIDATES: usize = 32;

@@ -16,7 +16,7 @@ use rustix::{
     pipe::{PipeFlags, pipe_with},
 };
 
-use crate::{by_pid, inspect::Inspection};
+use crate::events::{by_pid, inspect::Inspection};
 
 /// The most exits in one sample, and the most of one parent. History stores them all.
 const MAX_EXITS: usize = 96;

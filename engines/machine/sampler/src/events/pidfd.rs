@@ -13,7 +13,7 @@ use rustix::{
     process::{PidfdFlags, pidfd_open},
 };
 
-use crate::{
+use crate::events::{
     exits::{Exit, ExitSender, ExitWatcher, SiblingCounter},
     inspect::{Inspection, inspect},
 };

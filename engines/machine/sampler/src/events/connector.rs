@@ -16,7 +16,7 @@ use rustix::{
     time::ClockId,
 };
 
-use crate::{
+use crate::events::{
     exits::{Exit, ExitSender, ExitWatcher, MAX_TRACKED, SiblingCounter},
     inspect::{Inspection, inspect},
 };

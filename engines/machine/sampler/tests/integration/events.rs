@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_host_events::{EventWatcher, ExitMethod};
 use qd_host_model::{Process, ProcessExit, ProcessId, ProcessInfo, Sample};
+use qd_host_sampler::events::{EventWatcher, ExitMethod};
 
 fn sample(watcher: &mut EventWatcher, processes: &[&Arc<Process>]) -> Sample {
     let mut sample = Sample {
