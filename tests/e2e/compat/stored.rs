@@ -239,7 +239,7 @@ fn a_build_cache() {
 #[test]
 fn the_copies_of_configuration_files() {
     for house in unpacked_since("b4ed63db") {
-        let store = qd_service_files::VersionStore::new(house.path().join("served/quarterdeck"));
+        let store = qd_repair::config_files::VersionStore::new(house.path().join("served/quarterdeck"));
         assert_eq!(store.paths("shop"), ["/srv/shop/shop.ini"]);
         let versions = store.history("/srv/shop/shop.ini").versions();
         let texts = Vec::from_iter(versions.map(|version| String::from_utf8(version.bytes).unwrap()));

@@ -6,9 +6,9 @@ use qd_core::{HumanDuration, Timestamp};
 use qd_diagnosis::{Endpoint, Step};
 use qd_host_model::Container;
 use qd_inspect::files::modified;
-use qd_service_files::{MountedFile, mounted_configuration};
 use qd_services::settings::Launch;
 
+use crate::config_files::{MountedFile, mounted_configuration};
 use crate::{
     command::is_trusted_launch,
     compose::definition_files,
@@ -230,7 +230,7 @@ impl ManagedService {
                 let definitions = definition_files(container).into_iter();
                 let definitions = definitions.map(|path| KnownFile::new(path, FileRole::Definition));
                 // These include the files deep in a mounted directory that a running server reads.
-                let read = qd_service_files::configuration_paths(&self.service, &self.machine.sample).into_iter();
+                let read = crate::config_files::configuration_paths(&self.service, &self.machine.sample).into_iter();
                 let read = read.map(|path| KnownFile::new(path, FileRole::Configuration));
                 let all = definitions.chain(mounted_files(container)).chain(read);
                 // An image can bring its own labels.

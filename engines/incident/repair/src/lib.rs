@@ -5,6 +5,7 @@
 
 mod command;
 mod compose;
+pub mod config_files;
 mod config_test;
 mod data_loss;
 mod effect;

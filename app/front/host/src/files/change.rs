@@ -7,7 +7,7 @@ use qd_host_model::{Change, ChangeKind};
 use qd_kit::{Line, line};
 use qd_os::blocking::BlockingCall;
 use qd_redact::Redactor;
-use qd_service_files::{Diff, FileHistory, Lookup, StoredHistory};
+use qd_repair::config_files::{Diff, FileHistory, Lookup, StoredHistory};
 use qd_ui::Role;
 
 use super::{FileWatch, lines::diff_lines};

@@ -1,7 +1,7 @@
 //! The lines in which panes draw a diff or a file.
 
 use qd_kit::{Line, line};
-use qd_service_files::{Diff, DiffLine, Hunk, LineKind};
+use qd_repair::config_files::{Diff, DiffLine, Hunk, LineKind};
 use qd_ui::Role;
 
 fn digits(number: usize) -> usize {

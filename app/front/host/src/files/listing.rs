@@ -6,7 +6,7 @@ use qd_core::Timestamp;
 use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::details::SampleDetails;
 use qd_redact::Redactor;
-use qd_service_files::{Diff, FileHistory, Lookup, Origin, ReadError, configuration_paths, redacted_lines};
+use qd_repair::config_files::{Diff, FileHistory, Lookup, Origin, ReadError, configuration_paths, redacted_lines};
 use qd_services::{SelectError, Service, select};
 
 use super::{FileWatch, watch::Machine};

@@ -16,7 +16,7 @@ use qd_pane::{
     LoadGuard, OpenContext, Pane, PaneKind, PaneTemplate, PendingLoads, Refused, SessionHooks, TimeMode, base_dir,
     option, view::no_match_text,
 };
-use qd_service_files::{MAX_TRACKED_FILES, Origin, ReadError, time_text};
+use qd_repair::config_files::{MAX_TRACKED_FILES, Origin, ReadError, time_text};
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 

@@ -14,7 +14,7 @@ use qd_command::{Cli, Failure, service, session};
 use qd_pane::service::SessionService;
 use qd_recorder::Redaction;
 use qd_redact::Redactor;
-use qd_service_files::{EditGuard, FileContent, Observation, StoredHistory, VersionStore, has_secret};
+use qd_repair::config_files::{EditGuard, FileContent, Observation, StoredHistory, VersionStore, has_secret};
 use serde::{Deserialize, Serialize};
 
 use super::FileWatch;

@@ -18,7 +18,7 @@ use qd_core::{Record, Severity, Wake};
 use qd_diagnosis::{EntityKind, Window};
 use qd_host_model::{Container, HostState, SocketState};
 use qd_redact::Redactor;
-use qd_service_files::{Edit, LineKind, ReadError, StoredHistory, Tracker, VersionStore};
+use qd_repair::config_files::{Edit, LineKind, ReadError, StoredHistory, Tracker, VersionStore};
 use qd_services::{Service, ServiceFinder};
 use qd_watch::HostFacts;
 

@@ -9,8 +9,8 @@ use std::{
 };
 
 use qd_command::{Failure, ResultExt, output};
+use qd_repair::config_files::{Diff, FileContent, FileHistory, Lookup, Observation, RevertPlan};
 use qd_repair::{Candidate, CommandLine, ManagedService, Mention, obvious_file, own_uid};
-use qd_service_files::{Diff, FileContent, FileHistory, Lookup, Observation, RevertPlan};
 use rustix::{
     fs::{Access, access},
     termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr},

@@ -3,8 +3,8 @@
 use qd_command::Failure;
 use qd_core::Timestamp;
 use qd_diagnosis::{Entity, EntityKind};
+use qd_repair::config_files::{Need, Reader};
 use qd_repair::{KnownFile, ManagedService};
-use qd_service_files::{Need, Reader};
 use qd_services::Service;
 
 use super::{

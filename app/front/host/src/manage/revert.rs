@@ -7,11 +7,11 @@ use std::{
 
 use qd_command::{Failure, ResultExt};
 use qd_os::text::shell_quote;
-use qd_repair::{CommandLine, ManagedService};
-use qd_service_files::{
+use qd_repair::config_files::{
     Diff, Doubt, FileContent, LastChange, Observation, Replacement, RevertError, RevertPlan, RevertRequest,
     configuration_paths,
 };
+use qd_repair::{CommandLine, ManagedService};
 use qd_ui::Role;
 
 use super::{

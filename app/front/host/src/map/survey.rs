@@ -146,7 +146,7 @@ impl Setup {
         };
         let is_container = service.entity.kind == EntityKind::Container;
         let files = if is_container {
-            let mut paths = qd_service_files::configuration_paths(service, sample);
+            let mut paths = qd_repair::config_files::configuration_paths(service, sample);
             paths.retain(|path| Path::new(path).exists());
             paths
         } else {

@@ -19,7 +19,6 @@ use std::{
 use qd_core::Timestamp;
 use qd_host_model::{ProcessId, Sample};
 use qd_os::clock::ClockReading;
-use qd_service_files::Version;
 
 use self::{
     judge::{History, Observation, Status, Workers},
@@ -30,6 +29,7 @@ pub use self::{
     sign::{Evidence, ProcessSource, Sign},
     unapplied::UnappliedChange,
 };
+use crate::config_files::Version;
 use crate::{ManagedService, Plan, Verb};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

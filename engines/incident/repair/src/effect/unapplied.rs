@@ -17,8 +17,8 @@ use qd_catalog::{Catalog, Marker, ReloadBehavior, RestartSetting};
 use qd_core::Timestamp;
 use qd_host_model::{ProcessId, Socket};
 use qd_inspect::{ProcessDir, config::words, files::modified};
-use qd_service_files::{FileContent, Version};
 
+use crate::config_files::{FileContent, Version};
 use crate::{FileRole, ManagedService, Manager};
 
 /// The start of a process is known to a hundredth of a second, and a file's time to one tick of the kernel.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use qd_core::Timestamp;
 
-use crate::{
+use crate::config_files::{
     EarlierVersion, FileContent, FileHistory, Lookup, MAX_TRACKED_FILES, Origin, ReadError, ReplaceError, Replacement,
     StoredHistory, Version, fallback,
     stored::{MAX_WRITE_STEP, MarkKind, State},

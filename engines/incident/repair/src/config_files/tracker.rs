@@ -12,7 +12,7 @@ use qd_host_model::{ProcessId, Sample};
 use qd_redact::Redactor;
 use qd_services::Service;
 
-use crate::{
+use crate::config_files::{
     Diff, FileContent, Observation, ReadError, VersionStore, configuration_paths, read::Stamp, replace::Placement,
     store::digest, writers::Writers,
 };
@@ -288,7 +288,7 @@ impl Tracker {
             (store, Ok(content)) => {
                 let new_digest = digest(&content.bytes);
                 let old_digest = file.digest.replace(new_digest.clone());
-                let is_old = |version: &crate::Version| Some(digest(&version.bytes)) == old_digest;
+                let is_old = |version: &crate::config_files::Version| Some(digest(&version.bytes)) == old_digest;
                 let old = store.history(path).versions().find(is_old);
                 let observation = match previous {
                     Some(_) => Observation::Watched,

@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use qd_core::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{FileContent, Version, read::removed_by, replace::Placement};
+use crate::config_files::{FileContent, Version, read::removed_by, replace::Placement};
 
 /// A script that writes a file in several steps, closing it each time, takes at most this long for one step.
 pub(crate) const MAX_WRITE_STEP: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use qd_inspect::files::descriptor_path;
 use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
-use crate::{FileContent, MAX_FILE_BYTES, Version, read::Stamp};
+use crate::config_files::{FileContent, MAX_FILE_BYTES, Version, read::Stamp};
 
 /// The reason why a file was not replaced.
 #[derive(Debug, thiserror::Error)]

@@ -11,7 +11,7 @@ use qd_redact::Redactor;
 use qd_services::Service;
 
 use super::*;
-use crate::{LastChange, Observation, Tracker, VersionStore};
+use crate::config_files::{LastChange, Observation, Tracker, VersionStore};
 
 const SECRET: &str = "port = 1\npassword = plum4711\n";
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -411,11 +411,11 @@ fn copies_without_marks_from_an_earlier_release_are_versions() {
     let path = session.path("app.conf");
     let copies = session.path(&format!(
         "state/recordings/files/{}",
-        crate::store::digest(path.as_bytes())
+        crate::config_files::store::digest(path.as_bytes())
     ));
     fs::create_dir_all(&copies).unwrap();
     for (time, text) in [(1000, "port 1\n"), (2000, "port 2\n")] {
-        let name = format!("{time}-0-{}", crate::store::digest(text.as_bytes()));
+        let name = format!("{time}-0-{}", crate::config_files::store::digest(text.as_bytes()));
         fs::write(format!("{copies}/{name}"), text).unwrap();
     }
     fs::write(&path, "port 2\n").unwrap();

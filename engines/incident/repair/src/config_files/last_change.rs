@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::Timestamp;
 
-use crate::{FileHistory, Lookup, MAX_TRACKED_FILES, RevertError, StoredHistory, read::placed_at, stored::MarkKind};
+use crate::config_files::{
+    FileHistory, Lookup, MAX_TRACKED_FILES, RevertError, StoredHistory, read::placed_at, stored::MarkKind,
+};
 
 /// Changes this close together are probably the work of one command.
 pub(crate) const SAME_CHANGE: Duration = Duration::from_secs(2);

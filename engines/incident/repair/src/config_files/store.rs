@@ -22,7 +22,7 @@ use qd_redact::Redactor;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{
+use crate::config_files::{
     FileContent, StoredHistory, Version,
     last_change::is_same_service,
     read::{placed_at, removed_by},

@@ -7,7 +7,7 @@ use std::{
 
 use qd_core::{TimeContext, Timestamp};
 
-use crate::{FileContent, ReadError, StoredHistory, Version, fallback, read::Stamp, stored::State};
+use crate::config_files::{FileContent, ReadError, StoredHistory, Version, fallback, read::Stamp, stored::State};
 
 /// An older time of day could be taken for today's.
 const CLOCK_PERIOD: Duration = Duration::from_secs(20 * 3600);

@@ -8,7 +8,7 @@ use std::{
 use qd_redact::Redactor;
 use similar::{Algorithm, DiffOp, DiffTag};
 
-use crate::redacted::{BYTE_ORDER_MARK, SourceLine, hide_secrets_of, source_lines, without_ending};
+use crate::config_files::redacted::{BYTE_ORDER_MARK, SourceLine, hide_secrets_of, source_lines, without_ending};
 
 const CONTEXT_LINES: usize = 2;
 /// After this time the comparison settles for a longer difference, which is still correct.

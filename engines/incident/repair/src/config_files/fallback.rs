@@ -12,7 +12,7 @@ use std::{
 
 use qd_core::Timestamp;
 
-use crate::{EarlierVersion, FileContent, MAX_FILE_BYTES, Origin, Version, read::check_text};
+use crate::config_files::{EarlierVersion, FileContent, MAX_FILE_BYTES, Origin, Version, read::check_text};
 
 const BACKUP_SUFFIXES: [&str; 6] = [".bak", ".dpkg-old", ".ucf-old", ".rpmsave", ".orig", "~"];
 const GIT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use std::{
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-use crate::read::Stamp;
+use crate::config_files::read::Stamp;
 
 /// A file counts as complete this long after its last write. Some programs never close theirs.
 const MAX_WRITE_PAUSE: Duration = Duration::from_secs(600);

@@ -10,7 +10,7 @@ use qd_services::{
     settings::{has_extension, is_config},
 };
 
-use crate::read::check_local;
+use crate::config_files::read::check_local;
 
 /// The files that are listed from one mounted directory.
 const MAX_MOUNTED_FILES: usize = 32;
