@@ -60,7 +60,7 @@ class Reach(InRepository):
 
     def test_a_dependency_selects_the_suites_of_its_users(self):
         for path, wanted, unwanted in [
-            ("engines/kv/store/src/lib.rs", {"kv-kill", "tikv-client", "guides"}, {"proxy-curl", "vm-linux", "oci-unit", "ssh"}),
+            ("engines/kv/src/store/mod.rs", {"kv-kill", "tikv-client", "guides"}, {"proxy-curl", "vm-linux", "oci-unit", "ssh"}),
             ("engines/containers/kube/client/src/lib.rs", {"kube-pane", "kube-logs", "pod-node"}, {"kv-kill", "lint-ruff"}),
             ("engines/wasm/worker/js/src/lib.rs", {"worker-apis", "proxy-curl"}, {"kv-kill", "vm-linux", "host-faults"}),
             ("engines/proxy/src/lib.rs", {"worker-apis", "http3"}, {"tikv-client", "vm-linux", "containers"}),

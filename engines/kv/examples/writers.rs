@@ -6,9 +6,9 @@
 use std::io::{Read, Write};
 use std::time::Duration;
 
+use qd_kv::multi_raft::Outcome;
 use qd_kv::{Cluster, MemberHandle, Settings};
 use qd_kv_model::{Cf, Modify, Snapshot};
-use qd_kv_node::Outcome;
 
 fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use qd_kv_model::{Direction, Space, Ts};
-use qd_kv_node::Refusal;
-use qd_kv_txn::{Mutation, Op, PessimisticAction, Prewrite, Reply, ScanItem, Step, TxnError, WriteKind};
 use tokio::time::Instant;
 
+use crate::multi_raft::Refusal;
+use crate::txn::{Mutation, Op, PessimisticAction, Prewrite, Reply, ScanItem, Step, TxnError, WriteKind};
 use crate::{Cluster, RegionRef, Service, ServiceError};
 
 /// Maximum wait for a leader or a lock.

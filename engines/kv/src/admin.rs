@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use qd_kv_model::{NewRegion, NodeId, PeerChange, PeerId, Region, RegionId, Role};
-use qd_kv_node::{Outcome, PeerView, Refusal};
 
+use crate::multi_raft::{Outcome, PeerView, Refusal};
 use crate::{Cluster, Service, ServiceError};
 
 /// The timeout of one step of a change, and its poll interval.

@@ -8,12 +8,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use qd_kv_model::{Command, Snapshot};
-use qd_kv_node::{ApplyResult, ApplyTask, Outcome};
 
 use crate::disk::apply_batch;
 use crate::feed::Feed;
 use crate::input::InputSender;
 use crate::member::{Input, Reclaim, Task};
+use crate::multi_raft::{ApplyResult, ApplyTask, Outcome};
 use crate::{DataDisk, DiskError, Views};
 
 /// Maximum regions' tasks that the apply thread merges into one batch.

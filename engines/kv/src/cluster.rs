@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use qd_kv_model::{NodeId, Peer, PeerId, Region, RegionId, Ts};
-use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, ReplicaList};
-use qd_kv_txn::WaitGraph;
 
 use crate::identity::has_store;
+use crate::multi_raft::{Config, Envelope, Node, NodeError, Refusal, ReplicaList};
 use crate::placement::MemberRegistry;
+use crate::txn::WaitGraph;
 use crate::{DiskError, Member, MemberHandle, Placement, Service, StoreIdentity, Transport};
 
 /// A remote node counts as down after this long without a report. Nodes report every second.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use qd_kv_model::{RegionId, Ts, contains};
-use qd_kv_node::ReplicaStatus;
-use qd_kv_txn::{LatchId, Latches};
 use tokio::sync::{oneshot, watch};
+
+use crate::multi_raft::ReplicaStatus;
+use crate::txn::{LatchId, Latches};
 
 /// The number of latch slots. Keys that hash to the same slot block each other.
 const SLOTS: usize = 1 << 30;

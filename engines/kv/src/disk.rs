@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use qd_kv_model::{
     Cf, CodecError, LogWrite, Modify, ReadError, Reader, RegionId, RegionLog, RegionState, Role, Writer,
 };
-use qd_kv_node::{ApplyResult, ApplyTask, INIT_INDEX, SnapshotInstall, Target, apply, destroy};
-use qd_kv_store::{
-    CommitStats, DurableIndexes, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install,
-};
 
 use crate::identity::{self, LogPosition};
 use crate::memtable::{Batch, Memtable};
+use crate::multi_raft::{ApplyResult, ApplyTask, INIT_INDEX, SnapshotInstall, Target, apply, destroy};
+use crate::store::{
+    CommitStats, DurableIndexes, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install,
+};
 use crate::{View, Views};
 
 /// A fatal storage error. The node stops and restarts from disk.
@@ -96,7 +96,7 @@ impl Flusher {
     }
 }
 
-/// The state loaded from disk, for [`qd_kv_node::Node::new`].
+/// The state loaded from disk, for [`crate::multi_raft::Node::new`].
 #[derive(Debug)]
 pub struct RecoveredState {
     /// The regions as applied.

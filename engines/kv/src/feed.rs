@@ -7,9 +7,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use qd_kv_model::{Cf, Command, LogEntry, Modify, Payload, RawValue, Snapshot, Space, Ts, join_ts, split_ts};
-use qd_kv_node::{ApplyResult, ApplyTask, Outcome};
-use qd_kv_txn::{Write, WriteKind};
 use tokio::sync::broadcast;
+
+use crate::multi_raft::{ApplyResult, ApplyTask, Outcome};
+use crate::txn::{Write, WriteKind};
 
 /// Maximum queued updates. A slower subscriber sees a gap.
 const QUEUE_LEN: usize = 2048;

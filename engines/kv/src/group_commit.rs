@@ -7,7 +7,8 @@
 use std::time::{Duration, Instant};
 
 use qd_kv_model::LogWrite;
-use qd_kv_node::Work;
+
+use crate::multi_raft::Work;
 
 /// A commit with this many bytes of entries is not delayed.
 const FULL_BYTES: usize = 256 << 10;

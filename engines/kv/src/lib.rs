@@ -1,4 +1,4 @@
-//! The replicated key-value store: Raft nodes (`qd-kv-node`) on their storage (`qd-kv-store`), serving requests.
+//! The replicated key-value store: Raft nodes ([`multi_raft`]) on their storage ([`store`]), serving requests.
 //!
 //! [`Disk`] performs a node's I/O in the order that durability requires, and [`Member`] drives it with two threads.
 //! [`Service`] handles reads and writes, and [`Placement`] allocates timestamps and IDs. [`Cluster`] owns and maintains
@@ -17,6 +17,7 @@ mod identity;
 mod input;
 mod member;
 mod memtable;
+pub mod multi_raft;
 mod outbox;
 mod placement;
 mod reclaim;
@@ -24,7 +25,9 @@ mod resolve;
 mod retention;
 mod scheduler;
 mod service;
+pub mod store;
 mod threads;
+pub mod txn;
 mod watch;
 
 pub use access::{Version, WriteResult};
@@ -36,6 +39,6 @@ pub use identity::{AdmissionError, StoreIdentity, has_store, has_stores};
 pub use member::{Member, MemberHandle, MemberStats, Transport};
 pub use memtable::{View, Views};
 pub use placement::{Placement, ROOT};
-pub use qd_kv_store::Identity;
 pub use service::{RawPair, ReadMode, RegionRef, Service, ServiceError, SwapResult, Traffic};
+pub use store::Identity;
 pub use watch::{Watch, WatchEvent};

@@ -14,16 +14,16 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::{Condvar, Mutex};
 use qd_kv_model::{LogEntry, Modify, NewRegion, NodeId, PeerChange, PeerId, RegionId, RegionState};
-use qd_kv_node::{
-    ApplyResult, ApplyTask, Envelope, Event, Node, Outcome, Refusal, RegionView, ReplicaList, ReplicaStatus,
-    SnapshotInstall,
-};
 use tokio::sync::{broadcast, oneshot};
 
 use crate::applier::{Applier, ApplyQueue};
 use crate::feed::{Feed, Update};
 use crate::input::{self, InputSender};
 use crate::memtable::WriteCounts;
+use crate::multi_raft::{
+    ApplyResult, ApplyTask, Envelope, Event, Node, Outcome, Refusal, RegionView, ReplicaList, ReplicaStatus,
+    SnapshotInstall,
+};
 use crate::threads::RaftWorker;
 use crate::{Disk, DiskError, Flusher, View, Views};
 

@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use qd_kv_model::{Cf, Direction, Modify, Pair, Range, RawValue, ReadError, RegionId, RegionState, Snapshot};
-use qd_kv_node::Target;
-use qd_kv_store::{KvDb, Readers, StoreError};
 
 use crate::DiskError;
+use crate::multi_raft::Target;
+use crate::store::{KvDb, Readers, StoreError};
 use scan::{cursor, cursors, layer_cursors, merge};
 
 /// A key and its batch number, sorted newest first.
@@ -248,7 +248,7 @@ impl Views {
 #[derive(Debug)]
 pub struct View {
     overlay: Overlay,
-    old: qd_kv_store::View,
+    old: crate::store::View,
 }
 
 impl View {
@@ -433,9 +433,9 @@ impl Target for Batch {
 
 #[cfg(test)]
 mod tests {
+    use crate::store::{DurableIndexes, Identity, StoreDir};
     use proptest::prelude::*;
     use qd_kv_model::MemData;
-    use qd_kv_store::{DurableIndexes, Identity, StoreDir};
 
     use super::*;
 

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use qd_kv_model::{PeerId, RegionId};
-use qd_kv_node::Envelope;
+
+use crate::multi_raft::Envelope;
 
 /// Held notices are checked at this interval, and sent if they are at least this old. A follower's data can therefore
 /// lag by twice as much.

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::RwLock;
 use qd_kv_model::{Cf, CodecError, Modify, NodeId, Reader, RegionId, Snapshot, Ts, Writer};
-use qd_kv_node::{Outcome, Refusal};
-use qd_kv_txn::Oracle;
 use tokio::sync::{Mutex, MutexGuard};
 
+use crate::multi_raft::{Outcome, Refusal};
+use crate::txn::Oracle;
 use crate::{MemberHandle, RemoteTransport};
 
 /// The region that holds the placement record.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use qd_kv_model::{RegionId, Ts, encode_bytes};
-use qd_kv_node::Refusal;
-use qd_kv_txn::{CheckStatus, KeyLock, LockKind, Reply, Secondaries, Status, Step};
 
+use crate::multi_raft::Refusal;
+use crate::txn::{CheckStatus, KeyLock, LockKind, Reply, Secondaries, Status, Step};
 use crate::{Cluster, RegionRef, Service, ServiceError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

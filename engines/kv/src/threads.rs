@@ -7,13 +7,13 @@ use std::sync::mpsc::{TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
 use qd_kv_model::{Admin, Payload};
-use qd_kv_node::{ApplyResult, Node, Outcome, Refusal, ReplicaList};
 
 use crate::LogDisk;
 use crate::applier::ApplyQueue;
 use crate::group_commit::GroupCommit;
 use crate::input::InputReceiver;
 use crate::member::{Input, Reply, Shared, Task, Transport};
+use crate::multi_raft::{ApplyResult, Node, Outcome, Refusal, ReplicaList};
 use crate::outbox::Outbox;
 
 /// The number of sync latencies kept.

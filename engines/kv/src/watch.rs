@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use qd_kv_model::{Cf, Direction, NodeId, Range, Snapshot, Space, Ts, contains, split_ts};
-use qd_kv_node::Refusal;
-use qd_kv_txn::TxnError;
 use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout};
 
 use crate::feed::{Change, Update, committed};
+use crate::multi_raft::Refusal;
+use crate::txn::TxnError;
 use crate::{Cluster, MemberHandle, MemberState, Route, ServiceError};
 
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use qd_core::{SourceId, Supervisor, WatchCell, supervise::Policy};
-use qd_kv_etcd::{Attachment, EtcdEngine};
-use qd_kv_tikv::TikvEngine;
+use qd_kv_external::etcd::{Attachment, EtcdEngine};
+use qd_kv_external::tikv::TikvEngine;
 use qd_kv_view::{Cluster, Observations};
 use qd_pane::{Refused, view::refused};
 
@@ -27,7 +27,7 @@ impl StoreEngine {
     pub(crate) fn etcd(
         supervisor: &Supervisor,
         source: SourceId,
-        config: qd_kv_etcd::Config,
+        config: qd_kv_external::etcd::Config,
         attachment: Attachment,
     ) -> Result<Self, Refused> {
         let (observations, etcd) = (attachment.observations.clone(), Some(attachment.clone()));
@@ -44,7 +44,11 @@ impl StoreEngine {
         })
     }
 
-    pub(crate) fn tikv(supervisor: &Supervisor, source: SourceId, config: qd_kv_tikv::Config) -> Result<Self, Refused> {
+    pub(crate) fn tikv(
+        supervisor: &Supervisor,
+        source: SourceId,
+        config: qd_kv_external::tikv::Config,
+    ) -> Result<Self, Refused> {
         let observations = WatchCell::new(Observations::default());
         let shared = observations.clone();
         let run = move |config, cx| TikvEngine::run_observed(config, shared.clone(), cx);

@@ -1,7 +1,7 @@
 //! The options with which a service's tab attaches to a store of this machine.
 
 use qd_kit::{service::ServiceRef, verbs::SelectedService};
-use qd_kv_redis::MemoryBounds;
+use qd_kv_external::redis::MemoryBounds;
 use qd_mux::PaneSpec;
 use qd_pane::{Refused, companions::Role, option};
 

@@ -1,7 +1,7 @@
 //! The option, the hidden command and the target through which the KV pane uses a local etcd's own certificates.
 
 use qd_command::EarlyCommand;
-use qd_kv_etcd::{k3s_endpoint, serve_root_worker};
+use qd_kv_external::etcd::{k3s_endpoint, serve_root_worker};
 use qd_pane::choice::{Launch, Target, TargetFinder, options, test_root};
 
 /// The pane's option.

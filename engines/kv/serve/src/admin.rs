@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use qd_kv::multi_raft::{Outcome, Refusal};
 use qd_kv::{Cluster, Route, ServiceError, StartError};
 use qd_kv_model::{NodeId, RegionId, Role, Space, Ts, hex, unhex};
-use qd_kv_node::{Outcome, Refusal};
 use qd_kv_wire::rest::{RestError, fetch};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

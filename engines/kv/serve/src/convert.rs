@@ -1,9 +1,9 @@
 //! Conversions between engine types and wire messages.
 
 use qd_kv::ServiceError;
+use qd_kv::multi_raft::Refusal;
+use qd_kv::txn::{ConflictReason, KeyLock, Lock, LockKind, TxnError};
 use qd_kv_model::{Peer, Region, Role, Space, Ts};
-use qd_kv_node::Refusal;
-use qd_kv_txn::{ConflictReason, KeyLock, Lock, LockKind, TxnError};
 use qd_kv_wire::{fault, kv, meta};
 use tonic::Status;
 

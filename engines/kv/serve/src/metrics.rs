@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use qd_kv::multi_raft::Refusal;
 use qd_kv::{MemberState, ServiceError};
-use qd_kv_node::Refusal;
 use qd_kv_wire::Routes;
 
 use crate::Frontend;

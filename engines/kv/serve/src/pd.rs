@@ -95,13 +95,13 @@ impl Frontend {
     /// Retries until there is a leader, because clients abort their transaction on an error.
     async fn retry_until_leader<T, W>(&self, mut ask: impl FnMut() -> W) -> RpcResult<T>
     where
-        W: Future<Output = Result<T, qd_kv_node::Refusal>>,
+        W: Future<Output = Result<T, qd_kv::multi_raft::Refusal>>,
     {
         let begun = tokio::time::Instant::now();
         loop {
             match ask().await {
                 Ok(t) => return Ok(t),
-                Err(e @ qd_kv_node::Refusal::Bad(_)) => return Err(Status::invalid_argument(e.to_string())),
+                Err(e @ qd_kv::multi_raft::Refusal::Bad(_)) => return Err(Status::invalid_argument(e.to_string())),
                 Err(e) if begun.elapsed() > LEADER_TIMEOUT => return Err(Status::unavailable(self.explained(e))),
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }

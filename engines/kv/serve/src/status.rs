@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use qd_kv::multi_raft::RegionView;
 use qd_kv::{Cluster, MemberState};
 use qd_kv_model::{NodeId, PeerId, RegionId, Role, hex};
-use qd_kv_node::RegionView;
 use qd_kv_wire::{SlowCall, rest::fetch};
 use serde::{Deserialize, Serialize};
 

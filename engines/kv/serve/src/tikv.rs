@@ -6,13 +6,13 @@ mod redirect;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qd_kv::{MemberState, ReadMode, RegionRef, Service, ServiceError};
-use qd_kv_model::{Direction, Epoch, Space, Ts};
-use qd_kv_node::Refusal;
-use qd_kv_txn::{
+use qd_kv::multi_raft::Refusal;
+use qd_kv::txn::{
     Assertion, CheckStatus, Mutation, Op, PessimisticAction, PessimisticLock, Prewrite, Reply, ScanItem, Secondaries,
     Status as TxnStatus, Step, TxnError,
 };
+use qd_kv::{MemberState, ReadMode, RegionRef, Service, ServiceError};
+use qd_kv_model::{Direction, Epoch, Space, Ts};
 use qd_kv_wire::{Routes, batch, fault, health, kv};
 use tonic::Status;
 
@@ -426,7 +426,7 @@ impl Frontend {
         let limit = if r.limit == 0 { usize::MAX } else { r.limit as usize };
         let range = (r.start_key, r.end_key);
         let work = |s: Service, at| async move { s.locks(at, range, Ts(r.max_version), limit).await };
-        let answer = |all: Vec<qd_kv_txn::KeyLock>| kv::ScanLockResponse {
+        let answer = |all: Vec<qd_kv::txn::KeyLock>| kv::ScanLockResponse {
             locks: all.iter().map(lock_info).collect(),
             ..kv::ScanLockResponse::default()
         };

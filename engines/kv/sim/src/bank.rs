@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use qd_kv_model::{MemData, Modify, Ts};
-use qd_kv_txn::{
+use qd_kv::txn::{
     Assertion, CheckStatus, ConflictReason, KeyLock, LockKind, Mutation, Op, PessimisticAction, Prewrite, Reply,
     Secondaries, Status, Step, TxnError,
 };
+use qd_kv_model::{MemData, Modify, Ts};
 
 use crate::isolation::{ObservedTxn, TxnId};
 use crate::raw::REQUEST_TIMEOUT;

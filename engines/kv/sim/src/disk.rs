@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use qd_kv::multi_raft::{Admission, SnapshotInstall, StoreMark, Target};
 use qd_kv_model::{
     Cf, CodecError, Direction, LogWrite, MemData, Modify, Pair, Range, ReadError, RegionId, RegionLog, RegionState,
     Snapshot,
 };
-use qd_kv_node::{Admission, SnapshotInstall, StoreMark, Target};
 
 use crate::rng::SimRng;
 use crate::run::Violation;
@@ -133,7 +133,7 @@ impl Disk {
     fn write(&mut self, job: &Job, lie: bool) -> Result<(), Violation> {
         for i in &job.installs {
             if let Some(tombstone) = &i.absorbed {
-                qd_kv_node::destroy(self, tombstone)?;
+                qd_kv::multi_raft::destroy(self, tombstone)?;
             }
             let r = &i.state.region;
             for cf in Cf::ALL {

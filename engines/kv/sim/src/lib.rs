@@ -1,6 +1,6 @@
 //! A deterministic, single-threaded cluster simulation with consistency checkers.
 //!
-//! The nodes are real (`qd-kv-node`, `qd-kv-txn`). The clock, network, disks and clients are simulated. Messages are
+//! The nodes are real (`qd_kv::{multi_raft, txn}`). The clock, network, disks and clients are simulated. Messages are
 //! dropped, duplicated, delayed and reordered. Nodes are partitioned, paused, and crashed with loss of unsynced data.
 //! Leaders move, regions split, membership changes, and the timestamp clock jumps back. A seed always gives the same
 //! run.

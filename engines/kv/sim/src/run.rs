@@ -8,9 +8,9 @@ mod nemesis;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use qd_kv::multi_raft::{Admission, ApplyTask, Config, Event, Lineage, Node, Target, apply, first_region};
+use qd_kv::txn::Oracle;
 use qd_kv_model::{NodeId, RegionId, RegionState, Ts};
-use qd_kv_node::{Admission, ApplyTask, Config, Event, Lineage, Node, Target, apply, first_region};
-use qd_kv_txn::Oracle;
 
 pub use self::disk_fault::{DiskFault, IdentityChecks, run_with_disk_fault};
 use crate::bank::{BankStats, Banker, opening};
@@ -107,8 +107,8 @@ impl Violation {
     }
 }
 
-impl From<qd_kv_node::NodeError> for Violation {
-    fn from(e: qd_kv_node::NodeError) -> Self {
+impl From<qd_kv::multi_raft::NodeError> for Violation {
+    fn from(e: qd_kv::multi_raft::NodeError) -> Self {
         Self::new(e.to_string())
     }
 }
@@ -428,7 +428,7 @@ impl Sim {
                     }
                 }
                 ApplyJob::Destroy(state) => {
-                    qd_kv_node::destroy(&mut host.disk, &state)?;
+                    qd_kv::multi_raft::destroy(&mut host.disk, &state)?;
                     host.disk.commit();
                 }
                 ApplyJob::Build(region) => {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use qd_kv::multi_raft::{Node, Outcome, Refusal};
+use qd_kv::txn::{Latches, Reader, Reply, Step, TxnError};
 use qd_kv_model::{Cf, Modify, Payload, RegionId, Snapshot, Ts, encode_bytes};
-use qd_kv_node::{Node, Outcome, Refusal};
-use qd_kv_txn::{Latches, Reader, Reply, Step, TxnError};
 
 use crate::disk::Disk;
 use crate::run::Violation;

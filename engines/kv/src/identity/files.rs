@@ -7,10 +7,11 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use qd_kv_model::{CodecError, NodeId, Reader, Writer};
-use qd_kv_node::{Lineage, StoreMark};
-use qd_kv_store::StoreError;
 use qd_os::atomic::{self, Fsync};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+use crate::multi_raft::{Lineage, StoreMark};
+use crate::store::StoreError;
 
 const IDENTITY: &str = "identity";
 const MARKS: &str = "peers.seq";

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use qd_kv_model::NodeId;
-use qd_kv_node::{Admission, AdmissionRequest, Envelope, StoreMark, StorePhase, Verdict};
-use qd_kv_store::StoreError;
+
+use crate::multi_raft::{Admission, AdmissionRequest, Envelope, StoreMark, StorePhase, Verdict};
+use crate::store::StoreError;
 
 pub use self::files::has_store;
 use self::files::{MarksFile, SavedIdentity};

@@ -5,12 +5,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use qd_kv_model::NodeId;
-use qd_kv_node::{Admission, AdmissionRequest, StorePhase, first_region};
-use qd_kv_store::{Identity, StoreError};
 
 use super::files::{self, MarksFile, SavedIdentity, has_store};
 use super::{AdmissionError, StoreIdentity, save};
+use crate::multi_raft::{Admission, AdmissionRequest, StorePhase, first_region};
 use crate::service::READERS;
+use crate::store::{Identity, StoreError};
 use crate::{Cluster, Disk, DiskError, ROOT, RecoveredState, StartError};
 
 /// Returns whether a cluster's directory has the data of any node. Only one without can found a cluster.

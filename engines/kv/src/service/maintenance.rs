@@ -1,11 +1,11 @@
 //! Region maintenance on the leader: garbage collection, TTL expiry and size measurement.
 
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, RegionId, Snapshot, Space, Ts, decode_bytes};
-use qd_kv_txn::TxnError;
 
 use super::{RegionRef, Service, ServiceError};
 use crate::View;
 use crate::placement::now_ms;
+use crate::txn::TxnError;
 
 /// Identifies a region's content as far as a maintenance scan is concerned: the version of its range, and one of the
 /// node's write counters. The scan's findings hold until it changes.
@@ -56,7 +56,7 @@ impl Service {
             let work = move |view: &View, region: &Region| {
                 let start = begin.unwrap_or_else(|| region.start.clone());
                 let range = Range::new(&start, &region.end);
-                Ok(qd_kv_txn::collect(view, range, safe_point, 1024)?)
+                Ok(crate::txn::collect(view, range, safe_point, 1024)?)
             };
             let found = self.with_view(at, Vec::new(), work).await?;
             if !found.writes.is_empty() {

@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use qd_kv_model::{Cf, Direction, Epoch, Modify, Region, RegionId, Space, Ts, encode_bytes, is_txn_key};
-use qd_kv_node::{Outcome, Refusal, ReplicaStatus};
-use qd_kv_txn::{
-    Cycle, KeyLock, Reader, Reply, Scan, ScanItem, Step, TxnError, WaitGraph, WriteKind, scan, scan_locks,
-};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::concurrency::{KeyLatches, ReadTracker};
+use crate::multi_raft::{Outcome, Refusal, ReplicaStatus};
+use crate::txn::{
+    Cycle, KeyLock, Reader, Reply, Scan, ScanItem, Step, TxnError, WaitGraph, WriteKind, scan, scan_locks,
+};
 use crate::{MemberHandle, Placement, Version, View};
 
 pub use raw::{RawPair, SwapResult};

@@ -1,12 +1,12 @@
 //! Raw keys, with TTLs and compare-and-swap.
 
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Space};
-use qd_kv_txn::TxnError;
 
 use super::uncancellable::Uncancellable;
 use super::{Access, RegionRef, Service, ServiceError};
 use crate::View;
 use crate::placement::now_ms;
+use crate::txn::TxnError;
 
 /// A raw key, its value, and its TTL in seconds (0 for none).
 pub type RawPair = (Vec<u8>, Vec<u8>, u64);

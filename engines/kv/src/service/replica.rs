@@ -6,9 +6,9 @@
 //! cluster does no work for it.
 
 use qd_kv_model::Ts;
-use qd_kv_node::Refusal;
 
 use super::{Access, RegionRef, Service, ServiceError};
+use crate::multi_raft::Refusal;
 use crate::{Cluster, Route};
 
 /// The way a follower or learner serves a read.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use qd_kv::store::{DurableIndexes, Identity, KvDb, LogDb, StoreDir, StoreError};
 use qd_kv_model::{Cf, HardState, LogEntry, LogWrite, Region, RegionState, Snapshot};
-use qd_kv_store::{DurableIndexes, Identity, KvDb, LogDb, StoreDir, StoreError};
 
 use crate::vfs::{self, Fault};
 

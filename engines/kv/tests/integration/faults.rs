@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use qd_kv::multi_raft::Outcome;
 use qd_kv::{Cluster, ROOT};
 use qd_kv_model::{Cf, Modify, Snapshot};
-use qd_kv_node::Outcome;
 
 use crate::vfs::{self, Fault};
 use crate::{start, until};

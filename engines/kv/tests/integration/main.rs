@@ -14,6 +14,7 @@ mod killed;
 mod maintenance;
 mod reads;
 mod three_nodes;
+mod txn;
 mod vfs;
 
 use std::path::Path;

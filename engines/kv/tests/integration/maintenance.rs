@@ -1,8 +1,8 @@
 //! Maintenance scans are skipped only while a region has nothing new for them.
 
+use qd_kv::multi_raft::Outcome;
 use qd_kv::{ROOT, Service};
 use qd_kv_model::{Cf, Modify, RawValue, Space};
-use qd_kv_node::Outcome;
 
 use crate::{start, until};
 

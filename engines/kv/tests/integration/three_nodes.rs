@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use qd_kv::Disk;
+use qd_kv::multi_raft::{Config, Envelope, Node, Outcome, first_region};
+use qd_kv::store::Identity;
 use qd_kv_model::{Cf, Modify, NewRegion, Payload, PeerChange, Snapshot};
-use qd_kv_node::{Config, Envelope, Node, Outcome, first_region};
-use qd_kv_store::Identity;
 
 struct Member {
     node: Node,

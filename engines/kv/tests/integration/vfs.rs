@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use qd_kv_store::FileShim;
+use qd_kv::store::FileShim;
 use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 
 const SECTOR: usize = 512;
@@ -147,7 +147,7 @@ static REAL: OnceLock<(Open, Delete)> = OnceLock::new();
 
 /// Makes it the default VFS of this process.
 pub(crate) fn install() {
-    qd_kv_store::install_shim(&Shim);
+    qd_kv::store::install_shim(&Shim);
 
     // SAFETY: the default VFS exists and is never freed; the copy that is registered is leaked, so it lives as long.
     REAL.get_or_init(|| unsafe {

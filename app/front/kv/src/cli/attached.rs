@@ -8,7 +8,7 @@ use std::{
 
 use qd_command::Failure;
 use qd_core::{RealClock, SourceId, Supervisor};
-use qd_kv_etcd::Attachment;
+use qd_kv_external::etcd::Attachment;
 use qd_kv_view::{Action, Answer, ClusterStatus, Command, Confirmation, Observations, Writes};
 
 use super::{args::StoreArgs, store::etcd_failure};
@@ -41,7 +41,7 @@ impl Attached {
             (attachment.tunnel, attachment.is_status_only) = (store.tunnel(), true);
             StoreEngine::etcd(&supervisor, source, store.etcd_config()?, attachment)?
         } else {
-            let config = qd_kv_tikv::Config {
+            let config = qd_kv_external::tikv::Config {
                 endpoints: store.at.pd.clone(),
                 tls: store.at.tls.files(),
                 writes: Writes::Off,

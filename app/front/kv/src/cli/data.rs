@@ -14,7 +14,7 @@ use qd_core::{
     filter::{FieldType, TextSearch},
     parse_duration,
 };
-use qd_kv_etcd::Step;
+use qd_kv_external::etcd::Step;
 use qd_kv_model::{Space, hex, unhex};
 use qd_kv_view::{Entry, prefix_end};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use futures::future::try_join_all;
 use qd_command::Failure;
 use qd_core::parse_duration;
 use qd_kv_client::{Client, ReadFrom, Txn};
-use qd_kv_etcd::{Session, Step};
+use qd_kv_external::etcd::{Session, Step};
 use qd_kv_model::{Pair, Space, Ts};
 use qd_kv_view::{CommandError, Entry};
 use qd_kv_wire::dial::{Dialer, SetupError};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use qd_bus::Outlet;
 use qd_core::{Supervisor, Wake, WakeGuard, WatchCell};
 use qd_kit::{Context, Form};
-use qd_kv_etcd::User;
+use qd_kv_external::etcd::User;
 use qd_kv_view::Cluster;
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Refused, base_dir};

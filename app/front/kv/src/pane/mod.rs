@@ -128,7 +128,7 @@ const fn tabs(third: Tab) -> [Tab; 6] {
 
 struct KvView {
     cluster: Arc<dyn Cluster>,
-    etcd: Option<qd_kv_etcd::Attachment>,
+    etcd: Option<qd_kv_external::etcd::Attachment>,
     health: WatchCell<Assessment>,
     /// The result of a repair in progress.
     reclaim: Option<tokio::sync::oneshot::Receiver<Result<String, CommandError>>>,

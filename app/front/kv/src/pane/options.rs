@@ -7,7 +7,7 @@ use qd_core::{
     supervise::{Backoff, Policy},
 };
 use qd_kit::{Field, FieldKind};
-use qd_kv_etcd::{Attachment, Config, Session, Tls, User};
+use qd_kv_external::etcd::{Attachment, Config, Session, Tls, User};
 use qd_kv_serve::{EngineConfig, KvEngine, SessionOptions, is_network_address};
 use qd_kv_view::{Observations, Writes};
 use qd_mux::PaneSpec;
@@ -275,7 +275,7 @@ pub(super) fn attach(connector: &Connector) -> Result<StoreEngine, Refused> {
     match (option(spec, "etcd"), option(spec, "pd")) {
         (Some(endpoints), None) => {
             let mut attachment = Attachment::default();
-            attachment.tunnel = uses_local_certs(spec)?.then_some(qd_kv_etcd::LOCAL_TUNNEL);
+            attachment.tunnel = uses_local_certs(spec)?.then_some(qd_kv_external::etcd::LOCAL_TUNNEL);
             StoreEngine::etcd(supervisor, source, checked_config(endpoints)?, attachment)
         }
         (None, Some(_)) if option(spec, "user").is_some() => {
@@ -285,7 +285,11 @@ pub(super) fn attach(connector: &Connector) -> Result<StoreEngine, Refused> {
             let Config {
                 endpoints, tls, writes, ..
             } = checked_config(endpoints)?;
-            StoreEngine::tikv(supervisor, source, qd_kv_tikv::Config { endpoints, tls, writes })
+            StoreEngine::tikv(
+                supervisor,
+                source,
+                qd_kv_external::tikv::Config { endpoints, tls, writes },
+            )
         }
         _ => Err("`etcd` and `pd` cannot be set together".into()),
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_core::{Bytes, HumanDuration};
 use qd_kit::format;
-use qd_kv_redis::{Content, Coverage, Entry, Node};
+use qd_kv_external::redis::{Content, Coverage, Entry, Node};
 use serde_json::json;
 
 use super::tables;

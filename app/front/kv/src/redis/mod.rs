@@ -9,7 +9,7 @@ mod tables;
 use std::{path::Path, process::ExitCode};
 
 use qd_command::EarlyCommand;
-use qd_kv_redis::{Address, Config, Error, TlsConfig};
+use qd_kv_external::redis::{Address, Config, Error, TlsConfig};
 
 const PROGRAM: &str = "redis";
 const MAX_PASSWORD_BYTES: usize = 64 << 10;
@@ -17,7 +17,7 @@ const MAX_PASSWORD_BYTES: usize = 64 << 10;
 /// The root worker's command. It reads no option and no configuration.
 pub(crate) const WORKER: EarlyCommand = EarlyCommand::new(|| {
     let is_named = std::env::args_os().skip(1).eq([qd_root::Worker::Redis.subcommand()]);
-    is_named.then(|| ExitCode::from(u8::from(qd_kv_redis::serve_root_worker().is_err())))
+    is_named.then(|| ExitCode::from(u8::from(qd_kv_external::redis::serve_root_worker().is_err())))
 });
 
 /// Returns the TLS settings in a pane's options. Relative paths start at `base`.

@@ -6,7 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use qd_command::{output, time::from_unix_seconds};
 use qd_core::{Bytes, filter::FieldType};
 use qd_kit::{Column, Row, format};
-use qd_kv_redis::{KeyInfo, Mode, Report, Status, Usage};
+use qd_kv_external::redis::{KeyInfo, Mode, Report, Status, Usage};
 use qd_ui::Role;
 use serde_json::{Value, json};
 

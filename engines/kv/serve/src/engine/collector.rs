@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use qd_core::{Severity, Timestamp};
+use qd_kv::multi_raft::RegionView;
 use qd_kv::{Cluster, MemberState, RegionRef, Route};
 use qd_kv_model::{NodeId, RegionId, Space, Ts};
-use qd_kv_node::RegionView;
 use qd_kv_view::{
     Backend, ClusterStatus, Event, EventKind, Latency, Load, Lock, Node, NodeState, Peer, Progress, Region,
     ReplicaState, ReplicationMode, Timeline, Verb,
@@ -125,7 +125,7 @@ impl StatusCollector {
         let mut timeline = Timeline::default();
         for member in self.cluster.members() {
             for event in member.events() {
-                if let qd_kv_node::Event::Installed { region, index } = event {
+                if let qd_kv::multi_raft::Event::Installed { region, index } = event {
                     let node = member.node();
                     timeline.push(Event {
                         at,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use qd_core::{Clock, Overflow};
+use qd_kv::multi_raft::Refusal;
+use qd_kv::txn::WriteKind;
 use qd_kv::{Change as Changed, Cluster, ServiceError, WatchEvent, WriteResult};
 use qd_kv_client::{Client, backup};
 use qd_kv_model::{
     Admin, Cf, Command as LogCommand, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts, hex,
 };
-use qd_kv_node::Refusal;
-use qd_kv_txn::WriteKind;
 use qd_kv_view::{
     Action, Answer, Change, ChangeStream, Command, CommandError, Entry, Expect, Keyspace, Listing, LogLine, Reply,
     Version, VersionKind,

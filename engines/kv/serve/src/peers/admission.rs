@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use qd_kv::multi_raft::{AdmissionRequest, StorePhase, Verdict};
 use qd_kv::{AdmissionError, Cluster, StoreIdentity};
 use qd_kv_model::NodeId;
-use qd_kv_node::{AdmissionRequest, StorePhase, Verdict};
 use qd_kv_wire::{call, pd, rest::fetch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

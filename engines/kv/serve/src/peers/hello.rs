@@ -1,7 +1,7 @@
 //! The first handshake message of each side.
 
+use qd_kv::multi_raft::{AdmissionRequest, Verdict};
 use qd_kv_model::{CodecError, NodeId, Reader, Writer};
-use qd_kv_node::{AdmissionRequest, Verdict};
 
 use crate::peer_auth::NONCE_BYTES;
 
@@ -117,7 +117,7 @@ impl StoreInfo {
 
 #[cfg(test)]
 mod tests {
-    use qd_kv_node::{Admission, Lineage};
+    use qd_kv::multi_raft::{Admission, Lineage};
 
     use super::*;
     use crate::peer_auth::nonce;

@@ -1,8 +1,8 @@
 //! The receiving side of the streams between processes.
 
 use futures::{SinkExt, channel::mpsc};
+use qd_kv::multi_raft::{Envelope, ReplicaList, StoreMark, Verdict};
 use qd_kv_model::{CodecError, NodeId, Reader, Ts};
-use qd_kv_node::{Envelope, ReplicaList, StoreMark, Verdict};
 use qd_kv_wire::{Messages, Routes, peers::Frame};
 use tonic::{Status, Streaming};
 

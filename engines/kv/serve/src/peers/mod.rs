@@ -16,10 +16,10 @@ use std::time::Duration;
 use futures::channel::mpsc;
 use futures::{SinkExt, StreamExt, stream::FusedStream};
 use parking_lot::RwLock;
+use qd_kv::multi_raft::{Envelope, Refusal};
 use qd_kv::{BoxFuture, Cluster, MemberState, ROOT, RemoteTransport, Route};
 use qd_kv_client::Client;
 use qd_kv_model::{NodeId, Ts, Writer};
-use qd_kv_node::{Envelope, Refusal};
 use qd_kv_wire::{Call, Regional, call, dial::Dialer, kv, pd, peers::Frame, stream};
 use tonic::{Streaming, transport::Channel};
 

@@ -1,8 +1,8 @@
 //! TiKV's raw key-value methods.
 
+use qd_kv::multi_raft::Refusal;
 use qd_kv::{Service, ServiceError};
 use qd_kv_model::{Direction, RawValue, Space};
-use qd_kv_node::Refusal;
 use qd_kv_wire::{PageSize, kv};
 use tonic::Status;
 

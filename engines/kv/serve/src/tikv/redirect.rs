@@ -5,9 +5,9 @@
 //! range. Such a request is divided among the regions that hold its keys, and the responses are merged as if the
 //! client's view were correct.
 
+use qd_kv::multi_raft::Refusal;
 use qd_kv::{Route, ServiceError};
 use qd_kv_model::{Range, Space};
-use qd_kv_node::Refusal;
 use qd_kv_wire::{Call, Regional, kv};
 
 use super::{RequestContext, RpcResult};

@@ -1,7 +1,7 @@
 //! The hosts' side of store admission: what the identity files and the handshake do in a real cluster.
 
+use qd_kv::multi_raft::{Admission, AdmissionRequest, Envelope, Node, StoreMark, StorePhase, Verdict};
 use qd_kv_model::NodeId;
-use qd_kv_node::{Admission, AdmissionRequest, Envelope, Node, StoreMark, StorePhase, Verdict};
 
 use super::{Host, Sim, SimEvent};
 

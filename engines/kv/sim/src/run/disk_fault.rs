@@ -1,7 +1,7 @@
 //! Faults that replace one node's disk, and the operator's repair.
 
+use qd_kv::multi_raft::{Admission, Lineage};
 use qd_kv_model::{NodeId, PeerChange};
-use qd_kv_node::{Admission, Lineage};
 
 use super::{Host, Plan, Report, Sim, SimEvent, Violation};
 use crate::disk::Disk;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use qd_kv::multi_raft::{ApplyResult, Node, Outcome, region_hash};
 use qd_kv_model::RegionId;
-use qd_kv_node::{ApplyResult, Node, Outcome, region_hash};
 
 use super::{Sim, Violation};
 use crate::history::is_linearizable;

@@ -1,7 +1,7 @@
 //! Random faults and administrative commands.
 
+use qd_kv::txn::Oracle;
 use qd_kv_model::{NewRegion, PeerChange, Role, encode_bytes};
-use qd_kv_txn::Oracle;
 
 use super::{Mutation, Sim, Violation};
 

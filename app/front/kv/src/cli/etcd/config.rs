@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use qd_command::Failure;
-use qd_kv_etcd::{Config, User};
+use qd_kv_external::etcd::{Config, User};
 use qd_kv_wire::dial::{Address, Tunnel};
 
 use crate::cli::args::StoreArgs;
@@ -34,7 +34,7 @@ fn is_loopback(endpoint: &str) -> bool {
 
 impl StoreArgs {
     pub(crate) fn tunnel(&self) -> Option<Tunnel> {
-        self.local_certs.then_some(qd_kv_etcd::LOCAL_TUNNEL)
+        self.local_certs.then_some(qd_kv_external::etcd::LOCAL_TUNNEL)
     }
 
     /// Returns the settings for etcd. Fails without `--etcd`.

@@ -8,7 +8,7 @@ use std::path::Path;
 use args::{AlarmCommand, ChangeArgs, EtcdCommand, LeaseCommand, MemberArgs, MemberCommand};
 use qd_command::{Failure, filter::FilterArgs};
 use qd_core::{Bytes, HumanDuration};
-use qd_kv_etcd::{Session, VisibleLease};
+use qd_kv_external::etcd::{Session, VisibleLease};
 use qd_kv_view::{Action, ClusterStatus, CommandError, Confirmation, Node, NodeId, RegionId, Role, prefix_end};
 use serde_json::json;
 
@@ -201,7 +201,7 @@ pub(super) fn save_snapshot(store: &StoreArgs, file: &Path) -> Result<(), Failur
 
 pub(super) fn verify_snapshot(a: &SnapshotFileArgs) -> Result<(), Failure> {
     let name = a.file.display();
-    let checksum = qd_kv_etcd::verify_snapshot(&a.file)
+    let checksum = qd_kv_external::etcd::verify_snapshot(&a.file)
         .map_err(|error| Failure::failed(format!("invalid snapshot {name}: {error}")))?;
     let (checksum, bytes) = (qd_kv_model::hex(&checksum), a.file.metadata()?.len());
     if a.json {

@@ -17,10 +17,10 @@ use qd_core::{
     Schema,
     filter::{FieldType, TextSearch},
 };
-use qd_kv_model::{hex, unhex};
-use qd_kv_redis::{
+use qd_kv_external::redis::{
     Content, Coverage, Entry, Error, KeyChange, MAX_VALUE_BYTES, Scan, ScanDetail, Usage, prefix_pattern,
 };
+use qd_kv_model::{hex, unhex};
 use serde_json::{Value, json};
 
 use super::{

@@ -7,7 +7,7 @@ mod nodes;
 use std::io::{self, IsTerminal};
 
 use qd_command::{Cli, Failure, ResultExt, filter::FilterArgs, output};
-use qd_kv_redis::{Address, Client, Config, Error, KeyChange, Mode, NodeChange, Plan, Report, ScanDetail};
+use qd_kv_external::redis::{Address, Client, Config, Error, KeyChange, Mode, NodeChange, Plan, Report, ScanDetail};
 use qd_kv_view::Writes;
 use serde_json::json;
 

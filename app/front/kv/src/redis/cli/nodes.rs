@@ -9,7 +9,7 @@ use qd_command::{
 };
 use qd_core::Severity;
 use qd_kit::format;
-use qd_kv_redis::{Error, Mode, Node, Report, Status};
+use qd_kv_external::redis::{Error, Mode, Node, Report, Status};
 use qd_kv_view::{CanWrite, Verdict};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_kit::{ActionSpec, Confirm, Context, Form, Prompt, guard::Access};
-use qd_kv_redis::{Address, Client, Config, Content, Error, KeyChange, Mode, NodeChange, Plan, Report, Role};
+use qd_kv_external::redis::{Address, Client, Config, Content, Error, KeyChange, Mode, NodeChange, Plan, Report, Role};
 use qd_kv_view::Writes;
 use qd_pane::PaneEvent;
 
@@ -80,7 +80,7 @@ pub(super) enum Input {
 
 impl RedisView {
     /// Returns the node of the selected row.
-    pub(super) fn selected_node(&self, cx: &Context<Self>) -> Option<&qd_kv_redis::Node> {
+    pub(super) fn selected_node(&self, cx: &Context<Self>) -> Option<&qd_kv_external::redis::Node> {
         let name = &cx.selected()?[if cx.tab() == NODES { "address" } else { "node" }];
         self.status.nodes.iter().find(|node| *name == node.address.to_string())
     }
@@ -180,7 +180,7 @@ impl RedisView {
                 spec(
                     "Enter",
                     "show the prefix's keys",
-                    Action::ListKeys(qd_kv_redis::prefix_pattern(&prefix)),
+                    Action::ListKeys(qd_kv_external::redis::prefix_pattern(&prefix)),
                 )
                 .hint("keys"),
             );
@@ -323,7 +323,7 @@ impl RedisView {
             Input::Setting(node, name) => (name.clone(), format!("the new value on {node}")),
         };
         let is_secret = match &input {
-            Input::Setting(_, name) => qd_kv_redis::is_secret_setting(name),
+            Input::Setting(_, name) => qd_kv_external::redis::is_secret_setting(name),
             Input::Value(key) => crate::secrets::is_secret(key),
             other => matches!(other, Input::Password(_)),
         };

@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::Wake;
 use qd_facts::ConditionReporter;
-use qd_kv_redis::{Client, Config, Error, KeyInfo, Node, Role, STACK_BYTES, Scan, Status, Usage};
+use qd_kv_external::redis::{Client, Config, Error, KeyInfo, Node, Role, STACK_BYTES, Scan, Status, Usage};
 
 use crate::{redis::PROGRAM, verdict};
 

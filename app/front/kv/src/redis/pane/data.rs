@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_kit::{Confirm, Context};
-use qd_kv_redis::{Address, Entry, Error, Listing, Plan, Report, Scan, ScanDetail, Usage, prefix_pattern};
+use qd_kv_external::redis::{Address, Entry, Error, Listing, Plan, Report, Scan, ScanDetail, Usage, prefix_pattern};
 use serde_json::{Value, json};
 
 use super::{
@@ -217,7 +217,7 @@ impl RedisView {
                     .status
                     .nodes
                     .iter()
-                    .filter(|node| node.role != Some(qd_kv_redis::Role::Sentinel));
+                    .filter(|node| node.role != Some(qd_kv_external::redis::Role::Sentinel));
                 nodes = all.map(|node| node.address.clone()).collect();
             }
             (self.loaded.report_source, self.loaded.report_warning) = (Some((tab, nodes.clone())), None);

@@ -1,7 +1,7 @@
 //! The pane's links to the session: the recording and the root view.
 
 use qd_kit::{Context, ResourcePane, indent};
-use qd_kv_redis::{Content, Error, Report};
+use qd_kv_external::redis::{Content, Error, Report};
 use qd_pane::{Refused, SessionHooks, view::refused};
 use qd_tty::Rect;
 use qd_ui::Role;

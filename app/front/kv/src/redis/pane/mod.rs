@@ -13,7 +13,7 @@ use qd_kit::{
     ActionSpec, Canvas, Context, Detail, Field, FieldKind, Form, InputError, Line, Row, Tab, TableAreas, View, field,
     format, guard::Access, line, verbs::SelectedService,
 };
-use qd_kv_redis::{
+use qd_kv_external::redis::{
     Activity, Address, Config, Content, EARLIER_ERRORS_RULE, Entry, Error, Report, Status, prefix_pattern,
 };
 use qd_kv_view::{Verdict, Writes};
@@ -249,7 +249,7 @@ impl RedisView {
     }
 
     fn needs_login(&self) -> bool {
-        let mut errors = self.status.nodes.iter().filter_map(qd_kv_redis::Node::error);
+        let mut errors = self.status.nodes.iter().filter_map(qd_kv_external::redis::Node::error);
         errors.any(Error::is_login) && self.verdict.can_write != qd_kv_view::CanWrite::Yes
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_core::Bytes;
 use qd_kit::{Line, format, line};
-use qd_kv_redis::{Activity, Client, Coverage, Error, Scan, ScanDetail, Usage};
+use qd_kv_external::redis::{Activity, Client, Coverage, Error, Scan, ScanDetail, Usage};
 use qd_tty::Size;
 use qd_ui::Role;
 

@@ -1,6 +1,6 @@
 //! The repairs that the pane offers by key, the question before a change, and its record.
 
-use qd_kv_redis::{Address, Plan};
+use qd_kv_external::redis::{Address, Plan};
 use qd_kv_view::{CanWrite, Problem, Verdict};
 use qd_pane::change::Change;
 
@@ -9,7 +9,7 @@ use crate::redis::PROGRAM;
 
 /// Returns whether a higher `maxmemory` is the repair of a problem. It is not if clients' buffers take the memory.
 fn needs_more_memory(problem: &Problem) -> bool {
-    problem.repair.starts_with(qd_kv_redis::RAISE_LIMIT_ADVICE)
+    problem.repair.starts_with(qd_kv_external::redis::RAISE_LIMIT_ADVICE)
 }
 
 /// Returns the question before a plan is applied, with its exact command and how long it lasts.

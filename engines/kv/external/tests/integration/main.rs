@@ -1,0 +1,3 @@
+//! The integration tests of `qd-kv-external`.
+
+mod etcd;
