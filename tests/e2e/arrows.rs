@@ -436,13 +436,7 @@ fn the_screen_knows_no_engine() {
 fn the_log_engine_keeps_its_order() {
     let g = graph();
     // What reads files and shows lines needs no pipeline, and the pipeline's parts don't know how they are wired.
-    let parts = [
-        "qd-pipeline-codecs",
-        "qd-pipeline-local",
-        "qd-pipeline-net",
-        "qd-pipeline-tls",
-        "qd-pipeline-vrl",
-    ];
+    let parts = ["qd-pipeline-codecs", "qd-pipeline-components", "qd-pipeline-vrl"];
     for c in ["qd-pipeline-config", "qd-pipeline-model", "qd-logs-view"]
         .iter()
         .chain(&parts)
@@ -456,7 +450,7 @@ fn the_log_engine_keeps_its_order() {
         let direct = |c: &str| g.get(c).is_some_and(|d| d.contains(heavy));
         let who = Vec::from_iter(crates_in("engines/logs").into_keys().filter(|c| direct(c)));
         assert!(
-            who.iter().all(|c| *c == "qd-pipeline-net"),
+            who.iter().all(|c| *c == "qd-pipeline-components"),
             "{heavy} is used by {who:?}"
         );
     }

@@ -290,7 +290,7 @@ pub fn record_of(tapped: &TapEvent) -> Record {
         mono: Mono::default(),
     };
     let source = SourceId::new(tapped.output.to_string());
-    qd_pipeline_local::pane::record_of(&tapped.value, &source, at, &LogSchema::default())
+    qd_pipeline_components::local::pane::record_of(&tapped.value, &source, at, &LogSchema::default())
 }
 
 fn health(view: &EngineView) -> Health {

@@ -12,9 +12,9 @@ pub fn full_catalog() -> Catalog {
     let mut all = Catalog::default();
     #[cfg(feature = "components")]
     {
-        all.extend(qd_pipeline_local::catalog());
-        all.extend(qd_pipeline_net::catalog());
-        all.sources.push(qd_pipeline_kubernetes::entry());
+        all.extend(qd_pipeline_components::local::catalog());
+        all.extend(qd_pipeline_components::net::catalog());
+        all.sources.push(qd_pipeline_components::kubernetes::entry());
     }
     all.extend(qd_pipeline_vrl::catalog());
     all

@@ -31,7 +31,7 @@ pub use error::{Error, StopReport};
 pub use pipeline::{Changes, Options, Pipeline, Tap};
 pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};
 #[cfg(feature = "components")]
-pub use qd_pipeline_local::pane;
+pub use qd_pipeline_components::local::pane;
 pub use qd_pipeline_model::EventKind;
 pub use replay::{ReplayError, ReplayReport, ReplayStats, replay, replay_with_report};
 pub use snapshot::{BufferFill, ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};

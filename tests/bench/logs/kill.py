@@ -2,7 +2,7 @@
 """SIGKILLs at random moments while numbered lines flow from a file that is written and rotated, and what arrives in the end.
 
 Usage: QD=target/release/qd tests/bench/logs/kill.py KIND [KILLS]
-KIND is file, gzip, http (with a disk buffer) or s3; s3 needs S3_SERVER, the path of the example `s3` of qd-pipeline-net.
+KIND is file, gzip, http (with a disk buffer) or s3; s3 needs S3_SERVER, the path of the example `s3` of qd-pipeline-components.
 Prints lines written, lost and delivered more than once; ends with 1 if any is lost or torn.
 """
 import collections, glob, http.server, os, random, shutil, signal, socket, subprocess, sys, tempfile, threading, time
