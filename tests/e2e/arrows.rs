@@ -483,7 +483,6 @@ fn what_the_proxy_decides_needs_no_socket() {
         // The contract of engines brings tokio; none of these uses it.
         assert!(g.get(c).is_some_and(|d| !d.contains("tokio")), "{c} uses tokio");
     }
-    assert!(!reach(&g, "qd-proxy-cache").contains("qd-proxy"));
     for pure in ["qd-tree", "qd-proxy-content"] {
         assert!(!reach(&g, pure).contains("tokio"), "{pure} reaches tokio");
     }

@@ -16,6 +16,7 @@
 //! Log calls name their `target`, so that users' log filters do not depend on these folders.
 
 mod accept;
+pub mod cache;
 mod manage;
 mod net;
 mod observe;

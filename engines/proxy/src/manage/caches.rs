@@ -1,15 +1,15 @@
-//! The HTTP caches of routes: their statistics and commands. The rules and the store are in [`qd_proxy_cache`].
+//! The HTTP caches of routes: their statistics and commands. The rules and the store are in [`crate::cache`].
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
 };
 
-use qd_proxy_cache::UrlPattern;
 use qd_proxy_config::CacheConfig;
 use qd_proxy_telemetry::metrics::Page;
 use serde::{Deserialize, Serialize};
 
+use crate::cache::UrlPattern;
 use crate::{
     manage::proxy::Proxy,
     observe::flow::CACHE_RESULTS,

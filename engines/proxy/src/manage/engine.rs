@@ -417,7 +417,7 @@ impl ProxyEngine {
                             Some(scope) => {
                                 if let Err(error) = EndpointState::save(scope, &proxy, &discovered) {
                                     tracing::warn!(
-                                        target: "qd_proxy::engine",
+                                        target: "crate::engine",
                                         "cannot hand over the proxy's endpoints: {error}"
                                     );
                                 }

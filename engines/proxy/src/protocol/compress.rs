@@ -10,11 +10,11 @@ use std::{
 
 use bytes::Bytes;
 use flate2::write::GzEncoder;
-use qd_proxy_cache::{forbids_transform, list};
 use qd_proxy_config::{CompressionConfig, ContentCoding};
 use qd_proxy_policy::{ConcurrencyLimit, shed::Permit};
 use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version, fields::trimmed};
 
+use crate::cache::{forbids_transform, list};
 use crate::protocol::side::{Filled, Source, TransferError};
 
 /// Encoders per route, each of which holds up to 1 MiB. Further responses are not compressed.

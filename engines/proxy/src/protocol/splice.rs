@@ -13,13 +13,13 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use qd_proxy_cache::BodyPages;
 use rustix::{
     io::Errno,
     pipe::{IoSliceRaw, PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice, vmsplice},
 };
 use tokio::io::Interest;
 
+use crate::cache::BodyPages;
 use crate::{
     net::io::{Conn, Io},
     protocol::side::{Encoder, H1, PumpError, PumpState},

@@ -2,12 +2,12 @@
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
-use qd_proxy_cache::Fill;
 use qd_proxy_content::StreamFraming;
 use qd_proxy_policy::{GrpcCode, class, retry::AttemptOutcome};
 use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version, rules};
 use tokio::time::Instant;
 
+use crate::cache::Fill;
 use crate::{
     net::task::{boxed, yield_to_batch},
     observe::{flow::Stage, tap::Capture},

@@ -12,10 +12,10 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use qd_core::Mono;
-use qd_proxy_cache::{BodyPages, CacheRequest, Decision, Entry, Fetch, FetchOutcome, Fill, Key, Step, push_formatted};
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, rules::Trust};
 use tokio::time::{Instant, timeout};
 
+use crate::cache::{BodyPages, CacheRequest, Decision, Entry, Fetch, FetchOutcome, Fill, Key, Step, push_formatted};
 use crate::{
     net::io::{Conn, Io},
     observe::flow::CacheResult,

@@ -155,7 +155,7 @@ impl ConnCx {
             && let Err(error) = connections.park(phase.as_str(), socket, &conn.rbuf)
         {
             tracing::warn!(
-                target: "qd_proxy::handover",
+                target: "crate::handover",
                 connection = self.entry.id, "cannot hand over the connection: {error}"
             );
         }

@@ -11,11 +11,11 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::Clock;
-use qd_proxy_cache::Cache;
 use qd_proxy_config::CacheConfig;
 use qd_proxy_policy::{AccessPolicy, Budget, Limiter, Peer, Rng, Verdict};
 use qd_proxy_wire::{Fields, RequestHead, ResponseHead};
 
+use crate::cache::Cache;
 use crate::{
     observe::flow::{CACHE_RESULTS, CacheResult},
     observe::stats::RouteStats,

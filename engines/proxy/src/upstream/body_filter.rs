@@ -7,8 +7,8 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use qd_core::Clock;
-use qd_proxy_cache::{FetchOutcome, Fill};
 
+use crate::cache::{FetchOutcome, Fill};
 use crate::{
     protocol::compress::{Compressed, Encoder},
     protocol::side::{Filled, PumpError, PumpState, Source, TransferError, Watch, poll_pump},

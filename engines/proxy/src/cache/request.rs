@@ -4,7 +4,7 @@ use qd_proxy_config::CacheConfig;
 use qd_proxy_wire::{KnownHeader, RequestHead, Scheme};
 use smallvec::SmallVec;
 
-use crate::directives::{Directives, list};
+use crate::cache::directives::{Directives, list};
 
 /// A URL as `TARGET SCHEME HOST`. A target has no spaces, so no host can imitate the key of another.
 #[derive(Debug, Clone, PartialEq, Eq)]

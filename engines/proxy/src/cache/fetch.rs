@@ -12,7 +12,7 @@ use qd_proxy_config::CacheConfig;
 use qd_proxy_wire::{Fields, Framing, RequestHead, ResponseHead};
 use tokio::sync::watch;
 
-use crate::{
+use crate::cache::{
     body::Body,
     directives::values,
     entry::Entry,

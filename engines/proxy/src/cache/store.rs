@@ -19,7 +19,7 @@ use qd_core::Mono;
 use qd_proxy_wire::Fields;
 use tokio::sync::watch;
 
-use crate::{entry::Entry, fetch::FetchOutcome};
+use crate::cache::{entry::Entry, fetch::FetchOutcome};
 
 const SHARDS: usize = 16;
 const MAX_VARIANTS: usize = 32;

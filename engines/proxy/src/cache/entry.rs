@@ -13,7 +13,7 @@ use qd_core::{Instant, Mono, Timestamp};
 use qd_proxy_config::CacheConfig;
 use qd_proxy_wire::{Fields, KnownHeader, RequestHead, ResponseHead};
 
-use crate::{
+use crate::cache::{
     body::BodyPages,
     directives::{Directives, MAX_DELTA, date, list, number, seconds, single, values},
     request::CacheRequest,

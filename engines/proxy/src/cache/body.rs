@@ -19,7 +19,7 @@ use rustix::{
     param::page_size,
 };
 
-use crate::store::Reservation;
+use crate::cache::store::Reservation;
 
 /// Fewer bytes are copied, which takes fewer system calls.
 const MIN_LENT_BYTES: usize = 48 * 1024;
