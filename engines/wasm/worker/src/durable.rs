@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, path::Path};
 
 use qd_tree::{ConfigError, Node, Span, Spanned};
+use qd_worker_js::storage::ObjectStore;
 use qd_worker_js::{Binding, DurableClass, DurableConfig};
-use qd_worker_storage::ObjectStore;
 use serde::Deserialize;
 
 const DEFAULT_WORKER_NAME: &str = "worker";

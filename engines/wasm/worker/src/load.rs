@@ -4,8 +4,8 @@ use std::{path::Path, sync::Arc, time::SystemTime};
 
 use qd_worker_js::{Binding, Service, WorkerConfig};
 use qd_worker_model::{Console, Handler, LogEntry};
-use qd_worker_wasi::{WasiConfig, WasiWorker};
 
+use crate::wasi::{WasiConfig, WasiWorker};
 use crate::{
     LoadError, Position, Project, Settings,
     assets::{AssetHandler, Assets, Router},

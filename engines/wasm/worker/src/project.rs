@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
+use qd_worker_js::storage::{self, Database, KvNamespace};
 use qd_worker_model::Limits;
-use qd_worker_storage::{self as storage, Database, KvNamespace};
 
 use crate::{
     LoadError, ServiceBinding, Settings, Trigger, deploy, dotenv, hyperdrive::Hyperdrive, watch::Inputs, wrangler,

@@ -19,6 +19,7 @@ mod fetch;
 mod node;
 mod runtime;
 mod socket;
+pub mod storage;
 mod tcp;
 mod wasm;
 mod web;

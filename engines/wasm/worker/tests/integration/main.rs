@@ -10,6 +10,7 @@ mod generated;
 mod harness;
 mod reload;
 mod services;
+mod wasi;
 
 /// The entry point of the process that compiles WebAssembly for the other tests.
 #[test]

@@ -3,11 +3,11 @@
 use std::rc::Weak;
 
 use qd_worker_model::NetworkError;
-use qd_worker_storage::{Query, QueryResult, Value as SqlValue};
 use rquickjs::{Array, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, Value, convert::List, function::Func};
 
 use super::queue::{Outcome, QueryQueue, Work};
 use crate::runtime::{Binary, Reservation, Text, is_over_limit, scope};
+use crate::storage::{Query, QueryResult, Value as SqlValue};
 
 /// Returns the object that `d1.js` calls. Its functions pass the results, or the message of an error, to a callback.
 pub(super) fn natives<'js>(ctx: &Ctx<'js>, queue: Weak<QueryQueue>) -> Result<Object<'js>> {

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use qd_worker_storage::{Error, KvEntry, KvNamespace, PutOptions};
 use rquickjs::{Ctx, Exception, Object, Result, convert::List, function::Func};
 
 use super::Store;
 use crate::runtime::{Binary, Text};
+use crate::storage::{Error, KvEntry, KvNamespace, PutOptions};
 
 /// Returns the object that `kv.js` calls.
 pub(super) fn natives<'js>(ctx: &Ctx<'js>, store: Rc<Store<KvNamespace>>) -> Result<Object<'js>> {

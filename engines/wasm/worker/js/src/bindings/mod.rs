@@ -17,8 +17,9 @@ use std::{
 };
 
 use qd_worker_model::Entrypoint;
-use qd_worker_storage::KvNamespace;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result};
+
+use crate::storage::KvNamespace;
 
 pub use self::service::Service;
 use self::{queue::QueryQueue, service::Target};
@@ -56,7 +57,7 @@ pub enum Binding {
     },
     /// A KV namespace. Its file is created on first use.
     Kv {
-        /// The storage directory, as for [`qd_worker_storage::KvNamespace::open`].
+        /// The storage directory, as for [`crate::storage::KvNamespace::open`].
         dir: PathBuf,
         /// The ID of the namespace.
         id: String,
@@ -68,7 +69,7 @@ pub enum Binding {
     },
     /// A D1 database. Its file is created on first use.
     D1 {
-        /// The storage directory, as for [`qd_worker_storage::Database::open`].
+        /// The storage directory, as for [`crate::storage::Database::open`].
         dir: PathBuf,
         /// The ID of the database.
         id: String,
@@ -163,7 +164,7 @@ fn owned_by_thread<T: 'static>(connection: T) -> Weak<T> {
     weak
 }
 
-type StorageResult<T> = std::result::Result<T, qd_worker_storage::Error>;
+type StorageResult<T> = std::result::Result<T, crate::storage::Error>;
 
 /// A connection that is opened on first use.
 struct Store<T> {

@@ -10,9 +10,9 @@ use std::{
 };
 
 use futures::channel::oneshot;
-use qd_worker_storage::{Budget, Database, Error, QueryResult};
 
 use crate::runtime::{Reservation, free_memory};
+use crate::storage::{Budget, Database, Error, QueryResult};
 
 /// The approximate size of a job without its SQL and parameters.
 const JOB_BYTES: usize = 256;

@@ -9,11 +9,11 @@
 use std::{cell::RefCell, path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
-use qd_worker_storage::{Access, Error, ObjectKey, ObjectStore, Value as SqlValue};
 use rquickjs::{
     Array, ArrayBuffer, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, Value, convert::List, function::Func,
 };
 
+use crate::storage::{Access, Error, ObjectKey, ObjectStore, Value as SqlValue};
 use crate::{
     runtime::{Binary, Extension, Reservation, Text, is_over_limit, require, tasks, within_limits},
     socket::is_enabled,

@@ -11,7 +11,6 @@ use std::{
 };
 
 use qd_worker_model::HandlerError;
-use qd_worker_storage::Error as StorageError;
 use rquickjs::{
     Ctx,
     allocator::{Allocator, RustAllocator},
@@ -21,6 +20,7 @@ use rustc_hash::FxHashMap;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::watchdog;
+use crate::storage::Error as StorageError;
 
 /// Reading the CPU clock is a system call, so a shorter turn is charged its elapsed time instead.
 const CLOCK_INTERVAL: Duration = Duration::from_micros(250);

@@ -13,7 +13,6 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_worker_model::{HandlerError, LogKind, LogLevel};
-use qd_worker_storage::ObjectStore;
 
 use super::{
     console,
@@ -23,6 +22,7 @@ use super::{
     overrun,
     watchdog::Monitor,
 };
+use crate::storage::ObjectStore;
 use crate::{LoadError, LoadedWorker, WorkerConfig, durable};
 
 /// The thread's stack, with room for native functions that are called at the limit.

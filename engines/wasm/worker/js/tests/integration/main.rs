@@ -11,6 +11,7 @@ mod html;
 mod node;
 mod runtime;
 mod socket;
+mod storage;
 mod wasm;
 mod watchdog;
 mod web;

@@ -23,7 +23,7 @@ use wasmtime_wasi_http::{
     },
 };
 
-use crate::{Shared, message::Hooks, output::Output};
+use crate::wasi::{Shared, message::Hooks, output::Output};
 
 /// Bounds the host's memory for headers and buffered chunks, which the memory limit does not see. StarlingMonkey leaks
 /// a handle for each 8 KiB that it streams.

@@ -1,6 +1,6 @@
 use std::{cell::Cell, fs, path::Path, thread};
 
-use qd_worker_storage::{Budget, Database, Error, MIGRATIONS_TABLE, Query, QueryResult, Value};
+use qd_worker_js::storage::{Budget, Database, Error, MIGRATIONS_TABLE, Query, QueryResult, Value};
 
 const BUDGET: Budget = |bytes| bytes > 64 << 20;
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";

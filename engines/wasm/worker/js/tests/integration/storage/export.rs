@@ -1,6 +1,6 @@
 use std::{fs, path::Path};
 
-use qd_worker_storage::{Database, ExportOptions, MIGRATIONS_TABLE, Query, Value, create_migration};
+use qd_worker_js::storage::{Database, ExportOptions, MIGRATIONS_TABLE, Query, Value, create_migration};
 
 const SCHEMA: &str = r#"
     CREATE TABLE child (parent TEXT REFERENCES "pa""rent" (code), next INTEGER REFERENCES child (id), id INTEGER PRIMARY KEY);

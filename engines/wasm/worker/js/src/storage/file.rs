@@ -9,7 +9,7 @@ use std::{
 use parking_lot::Mutex;
 use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 
-use crate::Error;
+use crate::storage::Error;
 
 /// How long a writer waits for another.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);

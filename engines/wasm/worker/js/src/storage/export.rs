@@ -10,7 +10,7 @@ use std::{
 use qd_os::atomic::{self, Fsync, StagedFile};
 use rusqlite::{Connection, limits::Limit, types::ValueRef};
 
-use crate::{Database, Error, MIGRATIONS_TABLE, migrations::quote};
+use crate::storage::{Database, Error, MIGRATIONS_TABLE, migrations::quote};
 
 /// D1 allows 100,000 bytes. The rest is for the syntax around the values.
 const MAX_STATEMENT_BYTES: usize = 95_000;

@@ -1,6 +1,6 @@
 //! `ORDER BY` and `LIMIT` in `DELETE` and `UPDATE`.
 
-use qd_worker_storage::{Access, Database, ObjectKey, ObjectStore, Query, Value};
+use qd_worker_js::storage::{Access, Database, ObjectKey, ObjectStore, Query, Value};
 
 const ROWS: &str = "INSERT INTO t (id, v) VALUES (1, 'a'), (2, 'b'), (3, 'c')";
 const CONTENTS: &str = "SELECT group_concat(v, '' ORDER BY id) FROM t";

@@ -7,10 +7,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
+use qd_worker::wasi::{LoadError, WasiConfig, WasiWorker};
 use qd_worker_model::{
     Body, Handler, HandlerError, Limits, LogEntry, LogKind, LogLevel, NetworkError, Outbound, Request, Response,
 };
-use qd_worker_wasi::{LoadError, WasiConfig, WasiWorker};
 use tokio::sync::mpsc;
 
 /// Responds with the method and URL of the request.

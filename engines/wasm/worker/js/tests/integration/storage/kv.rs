@@ -1,7 +1,7 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use qd_os::clock::{ClockFile, ClockReading};
-use qd_worker_storage::{KvNamespace, PutOptions};
+use qd_worker_js::storage::{KvNamespace, PutOptions};
 
 #[test]
 fn expired_entries_are_hidden_and_later_removed() {

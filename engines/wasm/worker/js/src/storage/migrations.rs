@@ -9,7 +9,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::{Database, Error, Query, Value};
+use crate::storage::{Database, Error, Query, Value};
 
 /// The default of wrangler's `migrations_table`.
 pub const MIGRATIONS_TABLE: &str = "d1_migrations";

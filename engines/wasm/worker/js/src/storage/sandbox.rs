@@ -9,7 +9,7 @@ use rusqlite::{
     limits::Limit,
 };
 
-use crate::Error;
+use crate::storage::Error;
 
 const LIMITS: [(Limit, i32); 9] = [
     (Limit::SQLITE_LIMIT_LENGTH, 2_200_000),

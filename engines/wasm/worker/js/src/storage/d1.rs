@@ -5,7 +5,7 @@ use std::{path::Path, time::Instant};
 use rusqlite::{Connection, Statement, types::ValueRef};
 use serde::Serialize;
 
-use crate::{
+use crate::storage::{
     Budget, Error,
     file::{self, BUSY_TIMEOUT, Format},
     math,

@@ -16,7 +16,7 @@ use rusqlite::{
     hooks::{AuthAction, AuthContext, Authorization},
 };
 
-use crate::{
+use crate::storage::{
     Budget, Error, QueryResult, Value,
     d1::{self, Failure, ResultMeter},
     file::{self, Format},

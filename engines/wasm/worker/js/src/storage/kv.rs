@@ -9,7 +9,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use qd_os::clock::{ClockFile, ClockReading};
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use crate::{
+use crate::storage::{
     Error,
     file::{self, Format},
 };
