@@ -497,14 +497,11 @@ fn the_server_cannot_call_ruff() {
 #[test]
 fn only_the_machine_knows_kvm() {
     let g = graph();
-    for c in ["qd-vm-model", "qd-vm-devices", "qd-vm-boot", "qd-vm-guest"] {
+    for c in ["qd-vm-devices", "qd-vm-guest"] {
         let r = reach(&g, c);
         for bad in ["qd-vm", "kvm-ioctls", "kvm-bindings", "tokio"] {
             assert!(!r.contains(bad), "{c} reaches {bad}");
         }
-    }
-    for bad in ["vm-memory", "libc"] {
-        assert!(!reach(&g, "qd-vm-model").contains(bad), "the model reaches {bad}");
     }
 }
 
@@ -545,7 +542,7 @@ fn a_feature_brings_only_its_own_engine() {
         ("probe", "qd-probe"),
         ("proxy", "qd-proxy"),
         ("search", "qd-search-index"),
-        ("vm", "qd-vm-model"),
+        ("vm", "qd-vm"),
         ("worker", "rquickjs"),
     ];
     for feature in engines.iter().map(|(feature, _)| *feature).chain([""]) {

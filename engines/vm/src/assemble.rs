@@ -7,20 +7,20 @@ use std::time::Instant;
 use kvm_bindings::{KVM_MEM_LOG_DIRTY_PAGES, KVM_PIT_SPEAKER_DUMMY, kvm_pit_config, kvm_userspace_memory_region};
 use kvm_ioctls::{VcpuFd, VmFd};
 use parking_lot::Mutex;
-use qd_vm_boot::{MmioDevice, Request, layout};
 use qd_vm_devices::i8042::{self, I8042};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::block::Block;
 use qd_vm_devices::virtio::mmio::{self, Mmio};
 use qd_vm_devices::{Backing, Memory, allocate_on};
-use qd_vm_model::config::{HugePages, Machine as MachineConfig, RateLimiter};
-use qd_vm_model::file::CpuSource;
-use qd_vm_model::{VmConfig, cpu::CpuConfig};
 use vm_memory::{Address, Bytes, GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 
+use crate::boot::{MmioDevice, Request, layout};
 use crate::console::Console;
 use crate::error::kvm;
 use crate::machine::{Machine, Options, Threads};
+use crate::model::config::{HugePages, Machine as MachineConfig, RateLimiter};
+use crate::model::file::CpuSource;
+use crate::model::{VmConfig, cpu::CpuConfig};
 use crate::output_file::OutputFile;
 use crate::setup::{self, Kind, NamedDevice};
 use crate::vcpu::{self, SharedState};
@@ -283,7 +283,7 @@ impl Machine {
             cpus: machine.vcpu_count,
             devices: &places,
         };
-        let entry = qd_vm_boot::load(&parts.memory, &request)?;
+        let entry = crate::boot::load(&parts.memory, &request)?;
         parts.generate();
 
         let mut cpus = Vec::new();

@@ -4,13 +4,13 @@ use kvm_bindings::{
     CpuId, KVM_MAX_CPUID_ENTRIES, Msrs, kvm_cpuid_entry2, kvm_fpu, kvm_msr_entry, kvm_regs, kvm_segment,
 };
 use kvm_ioctls::{Cap, Kvm, VcpuFd};
-use qd_vm_boot::{Entry, Protocol, layout};
-use qd_vm_model::config::CpuTemplate;
-use qd_vm_model::cpu::{Capability, CpuConfig, Register};
-use qd_vm_model::template;
 
 use crate::VmError;
+use crate::boot::{Entry, Protocol, layout};
 use crate::error::kvm;
+use crate::model::config::CpuTemplate;
+use crate::model::cpu::{Capability, CpuConfig, Register};
+use crate::model::template;
 
 const CR0_PE: u64 = 1;
 const CR0_ET: u64 = 1 << 4;

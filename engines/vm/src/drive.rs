@@ -5,7 +5,7 @@ mod lock;
 
 use std::fs::File;
 
-use qd_vm_model::config::Drive;
+use crate::model::config::Drive;
 
 use crate::VmError;
 use crate::setup::{self, Startup};

@@ -1,8 +1,8 @@
 //! The engine's error type.
 
-use qd_vm_boot::BootError;
 use thiserror::Error;
 
+use crate::boot::BootError;
 use crate::probe::ProbeError;
 
 /// An error building or operating a machine.

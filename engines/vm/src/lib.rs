@@ -1,7 +1,7 @@
 //! The microVM engine: Firecracker-compatible machines on KVM.
 //!
 //! A [`Machine`] owns its memory, its KVM descriptors, one thread per vCPU and one thread for all devices. It is built
-//! from a [`qd_vm_model::VmConfig`], can be paused, and stops with an [`StopReason`]. A guest can never stop anything
+//! from a [`model::VmConfig`], can be paused, and stops with an [`StopReason`]. A guest can never stop anything
 //! but its own machine. Serial output goes to a [`Console`]. The owner is notified of changes through a [`Watch`]
 //! callback, and the machine never waits for an observer.
 //!
@@ -13,6 +13,7 @@
 #![cfg(target_arch = "x86_64")]
 
 mod assemble;
+pub mod boot;
 mod console;
 mod cpu;
 mod drive;
@@ -21,6 +22,7 @@ mod error;
 mod gate;
 mod machine;
 mod metrics;
+pub mod model;
 mod output_file;
 mod probe;
 mod seccomp;
@@ -44,6 +46,4 @@ pub use setup::{Kind, limiter};
 pub use snapshot::{MachineImage, copy_sparse, snapshot_version};
 pub use vcpu::StopReason;
 
-pub use qd_vm_boot as boot;
 pub use qd_vm_devices as devices;
-pub use qd_vm_model as model;

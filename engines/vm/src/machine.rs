@@ -14,12 +14,12 @@ use qd_vm_devices::Memory;
 use qd_vm_devices::mmds::{self, Mmds};
 use qd_vm_devices::serial::PolledOutput;
 use qd_vm_devices::virtio::{Device, mmio};
-use qd_vm_model::VmConfig;
 
 use crate::console::Console;
 use crate::error::system;
 use crate::gate::RunState;
 use crate::metrics::Latencies;
+use crate::model::VmConfig;
 use crate::seccomp::{self, Role};
 use crate::setup::{self, Kind};
 use crate::snapshot::DirtyPages;

@@ -8,12 +8,12 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
-use qd_vm_model::config::Serial;
 use vmm_sys_util::eventfd::EventFd;
 
 use crate::VmError;
 use crate::console::Console;
 use crate::error::system;
+use crate::model::config::Serial;
 
 const CHUNK_SIZE: usize = 16 << 10;
 /// Nanoseconds before retrying a full pipe.

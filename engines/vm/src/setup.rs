@@ -4,7 +4,6 @@ use std::fs::{File, OpenOptions};
 use std::path::Path;
 use std::sync::Arc;
 
-use qd_vm_boot::{has_parameter, layout};
 use qd_vm_devices::limiter::{Bucket, Limiter};
 use qd_vm_devices::mmds::{Format, Mmds, Session, stack::Stack};
 use qd_vm_devices::virtio::Device;
@@ -14,10 +13,11 @@ use qd_vm_devices::virtio::entropy::Entropy;
 use qd_vm_devices::virtio::net::{self, Net};
 use qd_vm_devices::virtio::tap::Tap;
 use qd_vm_devices::virtio::vsock::Vsock;
-use qd_vm_model::VmConfig;
-use qd_vm_model::config::{CacheType, Drive, MmdsVersion, NetworkInterface, RateLimiter, TokenBucket};
 
 use crate::VmError;
+use crate::boot::{has_parameter, layout};
+use crate::model::VmConfig;
+use crate::model::config::{CacheType, Drive, MmdsVersion, NetworkInterface, RateLimiter, TokenBucket};
 
 /// The kind of a virtio device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -195,7 +195,7 @@ pub(crate) fn command_line(config: &VmConfig, given: &str) -> String {
         None if has_parameter(given, "ro") => return line,
         None => mode.to_owned(),
     };
-    qd_vm_boot::add_parameter(&mut line, &added);
+    crate::boot::add_parameter(&mut line, &added);
     line
 }
 

@@ -8,11 +8,11 @@ use qd_vm_devices::virtio::balloon::{Balloon, Hinting, Statistics};
 use qd_vm_devices::virtio::block::Block;
 use qd_vm_devices::virtio::net::Net;
 use qd_vm_devices::virtio::vsock::Vsock;
-use qd_vm_model::VmConfig;
-use qd_vm_model::config::{BalloonStatsUpdate, BalloonUpdate, DriveUpdate, NetworkUpdate, RateLimiter};
-use qd_vm_model::request::HintingStart;
 
 use crate::machine::Machine;
+use crate::model::VmConfig;
+use crate::model::config::{BalloonStatsUpdate, BalloonUpdate, DriveUpdate, NetworkUpdate, RateLimiter};
+use crate::model::request::HintingStart;
 use crate::setup::{self, Kind};
 use crate::{VmError, setup::bucket};
 

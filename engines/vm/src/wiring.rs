@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use kvm_ioctls::{IoEventAddress, VmFd};
 use parking_lot::Mutex;
-use qd_vm_boot::{MmioDevice, layout};
 use qd_vm_devices::i8042::{self, I8042, PortEffect};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::mmio::{self, Mmio};
 use qd_vm_devices::{Interrupt, Memory};
 use vmm_sys_util::eventfd::{EFD_CLOEXEC, EFD_NONBLOCK, EventFd};
 
+use crate::boot::{MmioDevice, layout};
 use crate::error::{kvm, system};
 use crate::{StopReason, VmError, Watch};
 

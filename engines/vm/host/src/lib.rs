@@ -14,6 +14,7 @@ mod demo;
 pub mod disk_image;
 mod engine;
 mod host;
+pub mod image;
 mod instance;
 pub mod jail;
 mod lines;

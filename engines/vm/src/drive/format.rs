@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use qd_vm_model::config::Drive;
+use crate::model::config::Drive;
 
 use crate::VmError;
 

@@ -14,9 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use qd_vm_model::VmConfig;
 use rustix::net::SendFlags;
 use serde_json::{Value, json};
+
+use crate::model::VmConfig;
 
 pub use choice::{ChoiceError, Emulator, EngineChoice};
 use plan::Plan;

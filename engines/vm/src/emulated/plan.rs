@@ -8,13 +8,13 @@ use std::io::{Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 
 use qd_os::descriptors::memory_file;
-use qd_vm_boot::{MmioDevice, Request, add_parameter, has_parameter};
 use qd_vm_devices::virtio::tap::Tap;
-use qd_vm_model::VmConfig;
-use qd_vm_model::config::{CacheType, CpuTemplate, Drive, HugePages, Mac, Machine, NetworkInterface, RateLimiter};
 
 use super::unsupported;
+use crate::boot::{MmioDevice, Request, add_parameter, has_parameter};
 use crate::error::system;
+use crate::model::VmConfig;
+use crate::model::config::{CacheType, CpuTemplate, Drive, HugePages, Mac, Machine, NetworkInterface, RateLimiter};
 use crate::setup::{self, Startup};
 use crate::{VmError, assemble, drive, truncation};
 
@@ -206,8 +206,8 @@ impl Plan {
             cpus: machine.vcpu_count,
             devices: &self.devices,
         };
-        let entry = qd_vm_boot::load(&memory, &request)?;
-        let firmware = qd_vm_boot::prepare_for_qemu(&memory, entry, machine.vcpu_count)?;
+        let entry = crate::boot::load(&memory, &request)?;
+        let firmware = crate::boot::prepare_for_qemu(&memory, entry, machine.vcpu_count)?;
         let firmware = memory_file(&firmware).map_err(system("the firmware"))?;
         let memory_path = inherited_path(&self.memory);
         self.options.extend([

@@ -9,13 +9,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
 
-use qd_vm_boot::layout;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, FdFlags, fcntl_setfd, ioctl_fionbio};
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 use super::plan::{Plan, inherited_path};
 use super::status::Shared;
+use crate::boot::layout;
 use crate::output_file::OutputFile;
 use crate::wiring::POWER_OFF;
 use crate::{Console, Seccomp, StopReason};

@@ -14,10 +14,6 @@ use std::time::Instant;
 
 use qd_vm_devices::virtio::mmio;
 use qd_vm_devices::{Interrupt, i8042, serial};
-use qd_vm_model::VmConfig;
-use qd_vm_model::config::HugePages;
-use qd_vm_model::extras::RestoreOptions;
-use qd_vm_model::snapshot::{BackendType, Create, Load, SnapshotType};
 use serde::{Deserialize, Serialize};
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 
@@ -25,6 +21,10 @@ use crate::assemble::Parts;
 use crate::error::kvm;
 use crate::machine::{Machine, Options, State};
 use crate::metrics::Latencies;
+use crate::model::VmConfig;
+use crate::model::config::HugePages;
+use crate::model::extras::RestoreOptions;
+use crate::model::snapshot::{BackendType, Create, Load, SnapshotType};
 use crate::state::{Chips, Cpu};
 use crate::{VmError, probe, setup};
 

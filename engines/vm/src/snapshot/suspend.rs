@@ -8,10 +8,10 @@ use std::io;
 use std::time::Instant;
 
 use qd_os::descriptors::{memory_file, read_whole};
-use qd_vm_model::VmConfig;
 
 use super::{SavedState, failed, file, memory};
 use crate::machine::{Machine, Options};
+use crate::model::VmConfig;
 use crate::{VmError, assemble, setup};
 
 /// Stands for the path in error messages.

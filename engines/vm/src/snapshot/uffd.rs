@@ -9,11 +9,11 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
 use qd_vm_devices::{Backing, Memory, PAGE, allocate_on};
-use qd_vm_model::config::HugePages;
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion, MemoryRegionAddress};
 use vmm_sys_util::sock_ctrl_msg::ScmSocket;
 
 use crate::VmError;
+use crate::model::config::HugePages;
 
 const UFFD_API: u64 = 0xaa;
 const UFFDIO_API: libc::Ioctl = 0xc018_aa3f_u32 as libc::Ioctl;

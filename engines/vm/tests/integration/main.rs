@@ -12,4 +12,5 @@
 mod common;
 mod devices;
 mod machine;
+mod model;
 mod snapshot;

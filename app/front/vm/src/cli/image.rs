@@ -4,8 +4,8 @@ use std::{io::IsTerminal, os::fd::AsRawFd, sync::Arc};
 
 use qd_command::{Cli, Failure, output::print_stderr, pane, session};
 use qd_image::{Image, PullOptions, PullPolicy, Store};
+use qd_vm_host::image::{Launch, RootArchive, Streams};
 use qd_vm_host::{Instance, LifecycleState, Settings, disk_image::is_qcow2, linux, vm::StopReason};
-use qd_vm_image::{Launch, RootArchive, Streams};
 
 use super::{args::RunArgs, disk, pipes, run};
 

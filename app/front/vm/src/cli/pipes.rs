@@ -8,7 +8,7 @@ use std::{
 
 use qd_command::{Failure, ResultExt, output::print_stderr};
 use qd_vm_host::Instance;
-use qd_vm_image::protocol::{self, Decoder, Message};
+use qd_vm_host::image::protocol::{self, Decoder, Message};
 
 use super::run::{POLL_INTERVAL, SHUTDOWN_TIMEOUT};
 

@@ -124,7 +124,7 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
     let has_limited_kvm = check_engine(a.engine.choice())?;
     let kernel = linux::find_kernel(a.kernel.as_deref()).map_err(Failure::failed)?;
     let mut archive = linux::busybox_initrd(a.busybox.as_deref()).map_err(Failure::failed)?;
-    qd_vm_image::append_resizer(&mut archive).map_err(Failure::failed)?;
+    qd_vm_host::image::append_resizer(&mut archive).map_err(Failure::failed)?;
     // A file, so that a pane can boot again after this process has ended.
     let dir = session::paths().state_dir;
     let initrd = dir.join("busybox.cpio");

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
-use crate::config::HugePages;
-use crate::{Fault, VmConfig};
+use crate::model::config::HugePages;
+use crate::model::{Fault, VmConfig};
 
 /// The top-level keys of a configuration file that have a meaning.
 const FILE_KEYS: [&str; 14] = [

@@ -3,8 +3,8 @@
 use qd_vm_devices::Memory;
 use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion};
 
-use crate::image::Kernel;
-use crate::layout;
+use crate::boot::image::Kernel;
+use crate::boot::layout;
 
 const USABLE: u32 = 1;
 const RESERVED: u32 = 2;

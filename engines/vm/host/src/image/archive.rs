@@ -17,7 +17,7 @@ use qd_os::atomic::{Fsync, StagedFile, unique_path};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, Launch, cpio, launch::Account};
+use crate::image::{Error, Launch, cpio, launch::Account};
 
 pub(crate) const INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/init"));
 const VERSION: u32 = 1;

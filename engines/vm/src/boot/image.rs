@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use qd_vm_devices::Memory;
 use vm_memory::{GuestAddress, GuestMemoryBackend};
 
-use crate::{BootError, Entry, layout, low_end};
+use crate::boot::{BootError, Entry, layout, low_end};
 
 /// The boot protocol used to enter a kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The MP table: processors, the ISA bus, the I/O APIC and its lines.
 
-use crate::layout;
+use crate::boot::layout;
 
 const LINES: u8 = 24;
 const APIC_VERSION: u8 = 0x14;

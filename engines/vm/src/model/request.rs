@@ -1,15 +1,15 @@
-//! Parses a method, path and body into an [`Action`]. [`crate::controller`] decides when an action is allowed.
+//! Parses a method, path and body into an [`Action`]. [`crate::model::controller`] decides when an action is allowed.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::Fault;
-use crate::config::{
+use crate::model::Fault;
+use crate::model::config::{
     Balloon, BalloonStatsUpdate, BalloonUpdate, BootSource, Drive, DriveUpdate, Entropy, Logger, Machine,
     MachineUpdate, Metrics, Mmds, NetworkInterface, NetworkUpdate, Serial, Vsock, check_id,
 };
-use crate::cpu::CpuConfig;
-use crate::snapshot::{Create, Load};
+use crate::model::cpu::CpuConfig;
+use crate::model::snapshot::{Create, Load};
 
 /// The methods the API has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 //! Each makes several processor generations look alike, so that snapshots can move between hosts. They expose the same
 //! features as Firecracker's templates of the same names.
 
-use crate::config::CpuTemplate;
-use crate::cpu::{Bitmap, CpuConfig, CpuidModifier, MsrModifier, Number, Register, RegisterModifier};
+use crate::model::config::CpuTemplate;
+use crate::model::cpu::{Bitmap, CpuConfig, CpuidModifier, MsrModifier, Number, Register, RegisterModifier};
 
 /// The CPU vendor that a template requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

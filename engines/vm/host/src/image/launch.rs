@@ -3,14 +3,14 @@
 use qd_image::RunConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::image::Error;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The standard streams of the command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Streams {
-    /// Pipes, which the init relays in messages of [`crate::protocol`].
+    /// Pipes, which the init relays in messages of [`crate::image::protocol`].
     #[default]
     Pipes,
     /// The serial console, as the controlling terminal. An unknown size is zero.

@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Fault;
-use crate::config::{
+use crate::model::Fault;
+use crate::model::config::{
     Balloon, BootSource, Drive, Entropy, Logger, Machine, Metrics, Mmds, NetworkInterface, Serial, Vsock,
 };
-use crate::cpu::CpuConfig;
+use crate::model::cpu::CpuConfig;
 
 /// The keys of the file; unknown ones are refused.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

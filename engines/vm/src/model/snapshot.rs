@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Fault;
+use crate::model::Fault;
 
 /// The kind of snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ pub struct Load {
     /// What `PUT /serial` configured before the load; a snapshot's own setting is not restored. Not part of the
     /// request.
     #[serde(skip)]
-    pub serial: Option<crate::config::Serial>,
+    pub serial: Option<crate::model::config::Serial>,
 }
 
 impl Load {

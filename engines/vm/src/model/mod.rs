@@ -1,6 +1,6 @@
 //! Firecracker's configuration and API as plain data.
 //!
-//! This crate defines the JSON objects with their bounds and defaults ([`config`], [`cpu`], [`snapshot`]), the REST
+//! It defines the JSON objects with their bounds and defaults ([`config`], [`cpu`], [`snapshot`]), the REST
 //! requests ([`request`]), the configuration file ([`file`]) and the state machine that orders requests
 //! ([`controller`]). It does no I/O: side effects go through [`controller::Host`].
 //!

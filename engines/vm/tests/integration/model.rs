@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 
-use qd_vm_model::controller::{Access, Outcome};
-use qd_vm_model::{Action, Controller, Fault, Host, Method, Phase, VmConfig, Work};
+use qd_vm::model::controller::{Access, Outcome};
+use qd_vm::model::{Action, Controller, Fault, Host, Method, Phase, VmConfig, Work};
 use serde_json::{Value, json};
 
 /// A fake host with a few files. Operations succeed unless a failure is injected.
@@ -474,7 +474,7 @@ fn what_is_read() {
     }
     assert_eq!(
         api.call("GET", "/", None).1,
-        json!({"id": "anonymous-instance", "state": "Running", "vmm_version": qd_vm_model::API_VERSION, "app_name": "Firecracker"})
+        json!({"id": "anonymous-instance", "state": "Running", "vmm_version": qd_vm::model::API_VERSION, "app_name": "Firecracker"})
     );
     let config = api.call("GET", "/vm/config", None).1;
     assert_eq!(config["machine-config"]["mem_size_mib"], 128);

@@ -6,15 +6,15 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::config::{
+use crate::model::config::{
     Balloon, BalloonStatsUpdate, BalloonUpdate, Drive, DriveUpdate, Logger, Machine, MachineUpdate, Metrics, Mmds,
     NetworkInterface, NetworkUpdate, Serial,
 };
-use crate::cpu::CpuConfig;
-use crate::file::CpuSource;
-use crate::request::HintingStart;
-use crate::snapshot::{Create, Load};
-use crate::{Action, Fault, VmConfig};
+use crate::model::cpu::CpuConfig;
+use crate::model::file::CpuSource;
+use crate::model::request::HintingStart;
+use crate::model::snapshot::{Create, Load};
+use crate::model::{Action, Fault, VmConfig};
 
 /// The maximum number of drives, and of network interfaces.
 pub const MAX_DEVICES: usize = 16;
@@ -170,7 +170,7 @@ impl Controller {
         Info {
             id: self.id.clone(),
             state: self.phase,
-            vmm_version: crate::API_VERSION.to_owned(),
+            vmm_version: crate::model::API_VERSION.to_owned(),
             app_name: "Firecracker".to_owned(),
         }
     }
@@ -195,7 +195,7 @@ impl Controller {
         actions.extend(file.machine_config.map(|m| Action::Machine(m.to_update())));
         match file.cpu_config {
             Some(CpuSource::Inline(c)) => actions.push(Action::Cpu(c)),
-            // This crate does no I/O, so the caller must have inlined the template.
+            // The model does no I/O, so the caller must have inlined the template.
             Some(CpuSource::Path(p)) => return Err(Fault::Cpu(format!("the file {p} was not read"))),
             None => {}
         }
@@ -226,7 +226,9 @@ impl Controller {
         let started = self.phase != Phase::NotStarted;
         match action {
             Action::GetInfo => return answer(&self.info()),
-            Action::GetVersion => return answer(&serde_json::json!({ "firecracker_version": crate::API_VERSION })),
+            Action::GetVersion => {
+                return answer(&serde_json::json!({ "firecracker_version": crate::model::API_VERSION }));
+            }
             Action::GetMachine => return answer(&self.machine()),
             Action::GetConfig => {
                 let mut config = self.config.clone();
@@ -349,7 +351,7 @@ impl Controller {
     }
 
     fn drive(&mut self, d: Drive, host: &mut dyn Host) -> Result<(), Fault> {
-        crate::config::check_file_id(&d.drive_id)?;
+        crate::model::config::check_file_id(&d.drive_id)?;
         d.check()?;
         if let Some(path) = &d.path_on_host {
             let access = if d.read_only() { Access::Read } else { Access::Write };
@@ -378,7 +380,7 @@ impl Controller {
     }
 
     fn network(&mut self, n: NetworkInterface) -> Result<(), Fault> {
-        crate::config::check_file_id(&n.iface_id)?;
+        crate::model::config::check_file_id(&n.iface_id)?;
         let all = &mut self.config.network_interfaces;
         let others = || all.iter().filter(|o| o.iface_id != n.iface_id);
         if let Some(mac) = n.guest_mac

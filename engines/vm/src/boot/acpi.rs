@@ -2,7 +2,7 @@
 
 use qd_vm_devices::Memory;
 
-use crate::{BootError, MmioDevice, layout, put};
+use crate::boot::{BootError, MmioDevice, layout, put};
 
 fn sum_at(mut bytes: Vec<u8>, at: usize) -> Vec<u8> {
     let sum = bytes.iter().fold(0u8, |a, b| a.wrapping_add(*b));

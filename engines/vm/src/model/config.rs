@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Fault;
+use crate::model::Fault;
 
 /// The maximum number of vCPUs.
 pub const MAX_VCPUS: u8 = 32;

@@ -207,7 +207,7 @@ fn parameters_are_added_before_the_arguments_of_init() {
         ("a=\"b -- c\"", "a=\"b -- c\" x=1"),
     ] {
         let mut cmdline = given.to_owned();
-        crate::add_parameter(&mut cmdline, "x=1");
+        crate::boot::add_parameter(&mut cmdline, "x=1");
         assert_eq!(cmdline, expected);
     }
 }

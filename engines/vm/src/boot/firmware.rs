@@ -1,10 +1,10 @@
-//! The firmware with which QEMU's emulator enters a kernel that [`crate::load`] has placed in memory.
+//! The firmware with which QEMU's emulator enters a kernel that [`crate::boot::load`] has placed in memory.
 //!
 //! QEMU cannot be given initial registers, so a few instructions set the ones that KVM gets from its caller.
 
 use qd_vm_devices::Memory;
 
-use crate::{BootError, Entry, Protocol, layout, mptable, put};
+use crate::boot::{BootError, Entry, Protocol, layout, mptable, put};
 
 /// The smallest firmware that QEMU accepts. It also appears at 0xf0000, so a larger one would hide the ACPI tables.
 const FIRMWARE_BYTES: usize = 64 << 10;
