@@ -1,6 +1,6 @@
 //! `qd container` and its pane, against a mock daemon.
 
-#[path = "../../engines/containers/container/tests/container/mock.rs"]
+#[path = "../../engines/containers/container/src/tests/mock.rs"]
 mod mock;
 
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use crate::{
     term::Term,
 };
 
-const WORKLOAD: &str = include_str!("../../engines/machine/probe/profile/tests/profile/workload.c");
+const WORKLOAD: &str = include_str!("../../engines/machine/probe/profile/src/tests/workload.c");
 const FOLDED: &str = "app;main;parse;lex 50\napp;main;parse 10\napp;main;render;write;vfs_write_[k] 30\n\
     app;main;<[u8\\x3b 4] as a::Hash>::hash 9\napp;main;tiny\\x1b[2J;leaf 1\n";
 

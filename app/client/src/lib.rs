@@ -7,6 +7,8 @@ pub mod modes;
 pub mod probe;
 mod run;
 mod signals;
+#[cfg(test)]
+mod tests;
 mod tty;
 
 pub use qd_proto::decode;

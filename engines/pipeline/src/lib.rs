@@ -23,6 +23,8 @@ mod snapshot;
 mod spool;
 mod tables;
 mod tap;
+#[cfg(test)]
+mod tests;
 mod unit;
 mod unsupported;
 

@@ -1,6 +1,6 @@
 //! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
 
-#[path = "../../../../engines/containers/container/tests/container/mock.rs"]
+#[path = "../../../../engines/containers/container/src/tests/mock.rs"]
 mod mock;
 
 use std::{

@@ -11,6 +11,8 @@ mod files;
 mod mask;
 mod node;
 mod spanned;
+#[cfg(test)]
+mod tests;
 mod text;
 
 pub use de::{carry, nearest};

@@ -30,6 +30,8 @@ mod prune;
 mod resource;
 mod run_command;
 mod ssh;
+#[cfg(test)]
+mod tests;
 mod usage;
 mod watcher;
 

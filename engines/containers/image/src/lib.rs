@@ -15,6 +15,8 @@ mod reference;
 mod registry;
 mod store;
 mod subid;
+#[cfg(test)]
+mod tests;
 mod unpack;
 mod user;
 

@@ -23,6 +23,8 @@ mod secrets;
 mod snapshot;
 mod state_dir;
 mod status;
+#[cfg(test)]
+mod tests;
 mod validate;
 mod volumes;
 

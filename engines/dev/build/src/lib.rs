@@ -14,6 +14,8 @@ mod request;
 mod snapshot;
 mod socket;
 mod summary;
+#[cfg(test)]
+mod tests;
 mod tracker;
 pub mod turbo;
 mod variables;

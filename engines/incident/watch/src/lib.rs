@@ -13,6 +13,8 @@ mod record;
 mod report;
 mod root;
 mod secrets;
+#[cfg(test)]
+mod tests;
 
 pub use coverage::warm_up_gap;
 pub use engine::{ChangeObserver, ContainerObserver, HostConfig, HostEngine, Observer, WindowObserver};

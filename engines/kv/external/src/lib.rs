@@ -2,4 +2,6 @@
 
 pub mod etcd;
 pub mod redis;
+#[cfg(test)]
+mod tests;
 pub mod tikv;

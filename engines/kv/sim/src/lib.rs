@@ -19,6 +19,8 @@ mod raw;
 mod rng;
 mod run;
 mod serve;
+#[cfg(test)]
+mod tests;
 
 pub use history::{Op, OpKind, is_linearizable};
 pub use rng::SimRng;

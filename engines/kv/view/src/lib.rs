@@ -30,6 +30,8 @@ mod listing;
 mod observations;
 mod rules;
 mod status;
+#[cfg(test)]
+mod tests;
 mod usage;
 mod validate;
 mod verdict;

@@ -8,6 +8,8 @@ mod changes;
 mod details;
 mod logs;
 mod process;
+#[cfg(test)]
+mod tests;
 
 pub use changes::{CHANGE_NOTICE_PREFIX, ChangeCollector, ChangeConfig};
 pub use details::{FileKind, Limit, Namespace, OpenFile, ProcessDetails, Thread, inspect};

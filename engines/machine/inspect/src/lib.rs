@@ -17,6 +17,8 @@ mod root;
 pub mod routing;
 pub mod sockets;
 pub mod sql;
+#[cfg(test)]
+mod tests;
 
 pub use crate::{
     dir::{Dir, is_denied},

@@ -16,6 +16,8 @@ mod paths;
 mod resolve;
 mod schema;
 mod secrets;
+#[cfg(test)]
+mod tests;
 mod unexpanded;
 
 pub use load::{

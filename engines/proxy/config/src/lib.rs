@@ -25,6 +25,8 @@ mod readings;
 mod route;
 mod router;
 mod short;
+#[cfg(test)]
+mod tests;
 mod value;
 mod worker;
 

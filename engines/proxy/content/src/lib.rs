@@ -15,6 +15,8 @@ mod proto;
 mod redact;
 mod search;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod text;
 mod view;
 mod websocket;

@@ -12,6 +12,8 @@ mod index;
 pub mod paging;
 pub mod replace;
 pub mod saved;
+#[cfg(test)]
+mod tests;
 mod watcher;
 
 pub use files::{Candidates, Files};

@@ -27,6 +27,8 @@ mod quick_config;
 mod resident;
 mod settings;
 pub mod snapshots;
+#[cfg(test)]
+mod tests;
 mod view;
 mod window;
 

@@ -17,6 +17,8 @@ mod port;
 mod probe;
 mod reassembler;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod traffic;
 mod uprobe_multi;

@@ -9,6 +9,8 @@ mod frame;
 mod jit;
 mod profiler;
 mod symbols;
+#[cfg(test)]
+mod tests;
 mod tree;
 
 pub use batch::{Batch, Profile, Quality, Stack, percent};

@@ -1,0 +1,5 @@
+//! Tests of the public interface of `qd-build`.
+
+mod build;
+mod remote;
+mod turbo;

@@ -1,5 +1,0 @@
-//! The integration tests of `qd-build`.
-
-mod build;
-mod remote;
-mod turbo;

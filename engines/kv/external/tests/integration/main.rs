@@ -1,3 +1,0 @@
-//! The integration tests of `qd-kv-external`.
-
-mod etcd;

@@ -1,0 +1,4 @@
+//! The integration tests of `qd-host-model`.
+
+mod container;
+mod interval;

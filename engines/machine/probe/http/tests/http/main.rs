@@ -1,9 +1,0 @@
-//! Tests of the reassembler. `tests/real/probe/probe_http.py` and `probe_protocols.py` test the eBPF program.
-
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
-mod cases;
-mod live;
-mod pauses;
-mod properties;
-mod source;
