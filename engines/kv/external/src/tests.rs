@@ -1,8 +1,6 @@
 //! Tests against Debian's etcd: one member, three members, and TLS with users. They print a notice and pass if etcd is
 //! not installed.
 
-#![allow(clippy::print_stdout, reason = "tests")]
-
 #[path = "../../../../tests/peers/etcd.rs"]
 mod etcd;
 

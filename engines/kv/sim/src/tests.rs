@@ -3,8 +3,6 @@
 //! `QD_KV_SEEDS` sets the number of seeds and `QD_KV_SEED` the first (default: 1). A failure names its seed, which
 //! reproduces the run.
 
-#![allow(clippy::print_stdout, reason = "tests may panic and print")]
-
 use crate::{DiskFault, IdentityChecks, Mutation, Plan, Report, Violation, run, run_with_disk_fault};
 
 /// Catches panics from Raft's internal assertions.

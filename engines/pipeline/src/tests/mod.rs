@@ -1,6 +1,6 @@
 //! Tests of the public interface of `qd-pipeline`.
 
-#![allow(clippy::print_stdout, unreachable_pub, reason = "test code")]
+#![allow(unreachable_pub, reason = "test code")]
 
 #[cfg(feature = "components")]
 mod acknowledgements;
