@@ -166,7 +166,7 @@ fn the_crates_of_the_diagnosis_keep_their_order() {
         &["qd-diagnosis"],
         &["qd-host-model"],
         &["qd-logs-entry", "qd-logs-source", "qd-inspect", "qd-catalog"],
-        &["qd-host-events", "qd-host-sampler"],
+        &["qd-host-sampler"],
         &["qd-services"],
         &["qd-service-logs"],
         &["qd-host-discovery", "qd-watch-evidence", "qd-watch-rules"],
@@ -230,7 +230,7 @@ fn only_one_crate_reads_proc_for_the_diagnosis() {
     for (path, code) in &sources {
         let mut reads = direct_reads(code);
         // The proc connector subscribes to events, and sends no request that qd-inspect's client could.
-        reads.retain(|mark| !(mark.ends_with("NETLINK") && path.ends_with("events/src/connector.rs")));
+        reads.retain(|mark| !(mark.ends_with("NETLINK") && path.ends_with("events/connector.rs")));
         found.extend(
             reads
                 .iter()
@@ -359,13 +359,7 @@ fn the_screen_knows_no_engine() {
 fn the_log_engine_keeps_its_order() {
     let g = graph();
     // What reads files and shows lines needs no pipeline, and the pipeline's parts don't know how they are wired.
-    let parts = [
-        "qd-pipeline-codecs",
-        "qd-pipeline-local",
-        "qd-pipeline-net",
-        "qd-pipeline-tls",
-        "qd-pipeline-vrl",
-    ];
+    let parts = ["qd-pipeline-codecs", "qd-pipeline-components", "qd-pipeline-vrl"];
     for c in ["qd-pipeline-config", "qd-pipeline-model", "qd-logs-view"]
         .iter()
         .chain(&parts)
@@ -383,7 +377,7 @@ fn the_log_engine_keeps_its_order() {
         let parsers = ["qd-logs-entry", "qd-logs-exception", "qd-logs-source"].map(str::to_owned);
         let who = Vec::from_iter(crates.chain(parsers).filter(|c| direct(c)));
         assert!(
-            who.iter().all(|c| *c == "qd-pipeline-net"),
+            who.iter().all(|c| *c == "qd-pipeline-components"),
             "{heavy} is used by {who:?}"
         );
     }
@@ -416,7 +410,6 @@ fn what_the_proxy_decides_needs_no_socket() {
         // The contract of engines brings tokio; none of these uses it.
         assert!(g.get(c).is_some_and(|d| !d.contains("tokio")), "{c} uses tokio");
     }
-    assert!(!reach(&g, "qd-proxy-cache").contains("qd-proxy"));
     for pure in ["qd-tree", "qd-proxy-content"] {
         assert!(!reach(&g, pure).contains("tokio"), "{pure} reaches tokio");
     }
@@ -431,14 +424,11 @@ fn the_server_cannot_call_ruff() {
 #[test]
 fn only_the_machine_knows_kvm() {
     let g = graph();
-    for c in ["qd-vm-model", "qd-vm-devices", "qd-vm-boot", "qd-vm-guest"] {
+    for c in ["qd-vm-devices", "qd-vm-guest"] {
         let r = reach(&g, c);
         for bad in ["qd-vm", "kvm-ioctls", "kvm-bindings", "tokio"] {
             assert!(!r.contains(bad), "{c} reaches {bad}");
         }
-    }
-    for bad in ["vm-memory", "libc"] {
-        assert!(!reach(&g, "qd-vm-model").contains(bad), "the model reaches {bad}");
     }
 }
 
@@ -456,7 +446,7 @@ fn a_feature_brings_only_its_own_engine() {
         ("probe", "qd-probe"),
         ("proxy", "qd-proxy"),
         ("search", "qd-search-index"),
-        ("vm", "qd-vm-model"),
+        ("vm", "qd-vm"),
         ("worker", "rquickjs"),
     ];
     for feature in engines.iter().map(|(feature, _)| *feature).chain([""]) {

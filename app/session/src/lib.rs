@@ -37,8 +37,7 @@ pub use process::{SessionLog, logind};
 pub use replay::Replay;
 pub use session::{ServeError, serve, serve_temporary};
 pub use settings::{
-    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme,
-    layout_dir, theme_dir,
+    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, configured_theme, layout_dir, theme_dir,
 };
 pub use temporary::{PaletteEntry, TemporarySession, VIEW_VARIABLE};
 pub use upgrade::{

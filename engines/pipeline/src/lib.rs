@@ -23,6 +23,8 @@ mod snapshot;
 mod spool;
 mod tables;
 mod tap;
+#[cfg(test)]
+mod tests;
 mod unit;
 mod unsupported;
 
@@ -31,7 +33,7 @@ pub use error::{Error, StopReport};
 pub use pipeline::{Changes, Options, Pipeline, Tap};
 pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};
 #[cfg(feature = "components")]
-pub use qd_pipeline_local::pane;
+pub use qd_pipeline_components::local::pane;
 pub use qd_pipeline_model::EventKind;
 pub use replay::{ReplayError, ReplayStats, replay};
 pub use snapshot::{BufferFill, ComponentSnapshot, DuplicateCounts, EdgeSnapshot, Kind, Snapshot, State};

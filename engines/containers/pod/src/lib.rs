@@ -10,6 +10,7 @@ mod events;
 mod guest;
 mod ignored;
 mod image;
+pub mod kubelet;
 mod log;
 mod log_reader;
 mod manifest;
@@ -22,6 +23,8 @@ mod secrets;
 mod snapshot;
 mod state_dir;
 mod status;
+#[cfg(test)]
+mod tests;
 mod validate;
 mod volumes;
 

@@ -16,6 +16,8 @@ mod root;
 pub mod routing;
 pub mod sockets;
 pub mod sql;
+#[cfg(test)]
+mod tests;
 
 pub use crate::{
     dir::{Dir, is_denied},

@@ -14,6 +14,7 @@ mod demo;
 pub mod disk_image;
 mod engine;
 mod host;
+pub mod image;
 mod instance;
 pub mod jail;
 mod lines;
@@ -26,6 +27,8 @@ mod quick_config;
 mod resident;
 mod settings;
 pub mod snapshots;
+#[cfg(test)]
+mod tests;
 mod view;
 mod window;
 
