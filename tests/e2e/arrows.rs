@@ -198,6 +198,7 @@ fn direct_reads(code: &str) -> Vec<&'static str> {
         "Stat::read(",
         "process::pids",
         "AddressFamily::NETLINK",
+        "NetlinkSocket::open",
     ];
     marks.into_iter().filter(|mark| code.contains(mark)).collect()
 }
@@ -215,10 +216,10 @@ fn only_one_crate_reads_proc_for_the_diagnosis() {
         "incident/facts",
         "incident/watch",
         "incident/why",
+        "incident/repair/src/config_files",
         "incident/write-up",
         "machine/catalog",
         "machine/discovery",
-        "machine/events",
         "machine/model",
         "machine/sampler",
         "machine/services",
@@ -291,8 +292,8 @@ fn a_front_imports_no_other_front_and_no_session() {
 
 #[test]
 fn the_session_and_the_command_line_know_no_engine() {
-    // The last three have the types that `Pane` names. Without its feature `host`, qd-plugin runs nothing.
-    let allowed = ["qd-terminal", "qd-search-source", "qd-plugin", "qd-plugin-protocol"];
+    // The last two have the types that `Pane` names.
+    let allowed = ["qd-terminal", "qd-search-source", "qd-plugin-protocol"];
     let (engines, fronts) = (crates_in("engines"), crates_in("app/front"));
     let mut base = crates_in("engines/base");
     // The readers and parsers of logs are in base/ only because several engines share them.
@@ -391,7 +392,8 @@ fn the_diagnosis_shares_parsers_and_rules_without_their_engines() {
         assert!(!dependencies[user].contains("qd-logs-view"), "{user} uses the viewer");
     }
     assert!(dependencies["qd-redis-rules"].is_empty());
-    assert!(!reach(&dependencies, "qd-fleet-collector").contains("redis"));
+    let collector = reach(&dependencies, "qd-fleet-collector");
+    assert!(!collector.contains("redis") && !collector.contains("qd-grpc"));
 }
 
 #[test]
@@ -428,6 +430,18 @@ fn only_the_machine_knows_kvm() {
         let r = reach(&g, c);
         for bad in ["qd-vm", "kvm-ioctls", "kvm-bindings", "tokio"] {
             assert!(!r.contains(bad), "{c} reaches {bad}");
+        }
+    }
+    let forbidden = [
+        ("boot", &["kvm_ioctls", "kvm_bindings", "tokio"][..]),
+        ("model", &["kvm_ioctls", "kvm_bindings", "tokio", "vm_memory", "libc::"]),
+    ];
+    for (module, libraries) in forbidden {
+        let sources = sources_below(&root().join("engines/vm/src").join(module));
+        assert!(!sources.is_empty(), "the sources of {module} were found");
+        for (path, code) in sources {
+            let used = libraries.iter().find(|library| code.contains(**library));
+            assert_eq!(used, None, "{}", path.display());
         }
     }
 }

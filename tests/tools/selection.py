@@ -101,7 +101,8 @@ class Workspace:
         """Returns the crates whose code the file is part of."""
         crates = {crate for prefix, crate in self.includes if path.startswith(prefix) and not matches(path, [MANUAL])}
         directory = self.directory(Path(path))
-        if directory and not matches(os.path.relpath(path, directory), ("tests/*", "benches/*", "examples/*", "README.md")):
+        not_built = "tests/*", "src/tests/*", "src/tests.rs", "benches/*", "examples/*", "README.md"
+        if directory and not matches(os.path.relpath(path, directory), not_built):
             crates.add(self.names[directory])
         return crates
 

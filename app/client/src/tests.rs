@@ -25,7 +25,7 @@ use rustix::termios::{LocalModes, Termios, Winsize, tcgetattr, tcsetwinsize};
 use crate::{Exit, Options, Probe, Writer, probe, run_on};
 
 /// One terminal at a time: a process has one.
-static ONE: Mutex<()> = Mutex::new(());
+pub(crate) static ONE: Mutex<()> = Mutex::new(());
 
 const LONG: Duration = Duration::from_secs(20);
 

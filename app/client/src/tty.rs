@@ -224,6 +224,9 @@ mod tests {
 
     #[test]
     fn a_panic_gives_the_terminal_back() {
+        let _only_terminal = crate::tests::ONE
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
         let master = pty::openpt(pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY).unwrap();
         pty::grantpt(&master).unwrap();
         pty::unlockpt(&master).unwrap();

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use qd_core::Handle;
+use qd_tty::Rect;
 
 use crate::{ActionSpec, Column, Context, Detail, Line, Row, ViewHooks, guard::Access, verbs::SelectedService};
 

@@ -7,8 +7,8 @@
 //!
 //! An [`EmulatedMachine`] runs the same guests on an installed QEMU, where there is no KVM.
 //!
-//! Devices are in `engines/vm/devices`, kernel loading in `engines/vm/boot`, and the configuration and API in
-//! `engines/vm/model`. None of them depends on KVM.
+//! Devices are in `engines/vm/devices`, kernel loading in [`boot`], and the configuration and API in
+//! [`model`]. None of them depends on KVM.
 
 #![cfg(target_arch = "x86_64")]
 

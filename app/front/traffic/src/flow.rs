@@ -8,8 +8,9 @@ use qd_core::{
 };
 use qd_flows::FlowOrigin;
 use qd_kit::Line;
+use qd_os::text::escape_line;
 use qd_pane::view::known_fields;
-use qd_proxy_content::{Rules, escape};
+use qd_proxy_content::Rules;
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::{
     Flow,
@@ -229,7 +230,7 @@ impl FlowOrigin for Origin {
             ""
         };
         let mut lines = Vec::from_iter(known_fields([
-            ("status", Some(escape(&status_text(flow)))),
+            ("status", Some(escape_line(&status_text(flow)))),
             (
                 "reply",
                 operation
@@ -241,9 +242,9 @@ impl FlowOrigin for Origin {
             ("not decoded", operation.undecoded.map(|reason| reason.to_string())),
             ("rows", operation.rows.map(|rows| rows.to_string())),
             ("response", request.size.map(|size| Bytes(size).to_string())),
-            ("caller", request.caller.as_deref().map(escape)),
-            ("client", request.client.as_deref().map(escape)),
-            ("server", request.server.as_deref().map(escape)),
+            ("caller", request.caller.as_deref().map(escape_line)),
+            ("client", request.client.as_deref().map(escape_line)),
+            ("server", request.server.as_deref().map(escape_line)),
             ("process", request.pid.map(|pid| pid.to_string())),
         ]));
         if let Some((calls, time)) = self.meanwhile() {

@@ -1,6 +1,7 @@
 //! Tabs whose panes follow a leading pane ([`qd_pane::companions`]). The companions are ordinary panes of the model.
 //!
-//! This part changes only the model, and returns the effects. What must outlast the server is kept in the panes' options.
+//! This part changes the model, passes the leader's root view on to its companions, and returns the effects.
+//! What must outlast the server is kept in the panes' options.
 
 mod layout;
 mod options;

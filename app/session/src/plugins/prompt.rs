@@ -157,7 +157,7 @@ impl Plugins {
     ) -> Vec<PaneId> {
         let is_waiting = |plugin: &dyn PluginHandle| plugin.permission_request().as_ref() == Some(request);
         let mut bars = Vec::new();
-        for (pane, plugin) in Vec::from_iter(running(panes).filter(|(_, plugin)| is_waiting(plugin))) {
+        for (pane, plugin) in Vec::from_iter(running(panes).filter(|(_, plugin)| is_waiting(*plugin))) {
             if is_waiting(plugin) {
                 plugin.answer_permissions(is_granted);
             }

@@ -1,9 +1,8 @@
 //! The input of the checks of storage and deployment: the services on the path, with their harm and log lines.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use qd_catalog::Role;
-use qd_core::Timestamp;
 use qd_diagnosis::{ProcessName, Text};
 use qd_host_model::{Container, evidence::ErrorMessage};
 use qd_watch_evidence::LogEntry;

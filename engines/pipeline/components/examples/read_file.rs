@@ -1,6 +1,6 @@
 //! Measures the `file` source's CPU time per line, on a generated file whose events are discarded.
 //!
-//! `cargo run --release -p qd-logs-local --example read_file -- [LINES] [BYTES A LINE]`
+//! `cargo run --release -p qd-pipeline-components --example read_file -- [LINES] [BYTES A LINE]`
 
 use std::{
     io::Write,

@@ -1,7 +1,5 @@
 //! The `tests:` of a configuration.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use qd_pipeline_config::{LoadOptions, load_text};
 
 use crate::{TestResult, facade, run_tests};

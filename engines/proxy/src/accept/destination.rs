@@ -151,7 +151,7 @@ async fn tls(mut cx: ConnCx, state: &ListenerState, conn: Conn, plain: &Arc<Clus
         cx.shared.host_tls(host, port, plain.reach, name, &authority.upstream),
     ) else {
         tracing::debug!(
-            target: "crate::destination",
+            target: "qd_proxy::destination",
             connection = cx.entry.id, "cannot issue a certificate for `{name}`"
         );
         conn.io.reset_on_close();
@@ -160,7 +160,7 @@ async fn tls(mut cx: ConnCx, state: &ListenerState, conn: Conn, plain: &Arc<Clus
     let began = Instant::now();
     let Some((conn, h2, _, tls_info)) = secure(state, config, conn).await else {
         tracing::debug!(
-            target: "crate::destination",
+            target: "qd_proxy::destination",
             connection = cx.entry.id,
             "the client does not trust the certificate for `{name}`"
         );

@@ -149,7 +149,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
     let (endpoint, config) = match socket.endpoint(&slot.state.load()) {
         Ok(opened) => opened,
         Err(error) => {
-            return tracing::error!(target: "crate::http3", "listener `{}`: cannot start HTTP/3: {error}", slot.name);
+            return tracing::error!(target: "qd_proxy::http3", "listener `{}`: cannot start HTTP/3: {error}", slot.name);
         }
     };
     loop {
@@ -212,7 +212,7 @@ async fn serve(
     let (state, mut times) = (slot.state.load_full(), ConnTimes::now());
     let quic = match handshake(&state, incoming, config).await {
         Ok(quic) => quic,
-        Err(error) => return tracing::debug!(target: "crate::http3", "QUIC handshake: {error}"),
+        Err(error) => return tracing::debug!(target: "qd_proxy::http3", "QUIC handshake: {error}"),
     };
     times.handshake = Some(times.accepted.elapsed());
     let (peer, bounds) = (Some(quic.remote_address()), &state.plan.bounds);

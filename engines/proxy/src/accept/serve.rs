@@ -84,7 +84,7 @@ async fn set_up(mut cx: ConnCx, mut conn: Conn, phase: Phase, handoff: &mut Opti
         return;
     }
     if let Err(fault) = begin(&mut cx, &state, &mut conn).await {
-        tracing::debug!(target: "crate::serve", connection = cx.entry.id, "connection rejected: {fault}");
+        tracing::debug!(target: "qd_proxy::serve", connection = cx.entry.id, "connection rejected: {fault}");
         return;
     }
     if state.plan.transparent == Transparent::On {
@@ -125,7 +125,7 @@ async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
         Ok(to) if cx.slot.local.is_none_or(|l| l.port() != to.port() || !is_own(l, to)) => to,
         other => {
             tracing::debug!(
-                target: "crate::serve",
+                target: "qd_proxy::serve",
                 connection = cx.entry.id, "not a redirected connection: {other:?}"
             );
             conn.io.reset_on_close();
@@ -133,7 +133,7 @@ async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
         }
     };
     if !access::admits(state, None, &cx.client()) {
-        tracing::debug!(target: "crate::serve", connection = cx.entry.id, "{}", Fault::Denied);
+        tracing::debug!(target: "qd_proxy::serve", connection = cx.entry.id, "{}", Fault::Denied);
         conn.io.reset_on_close();
         return;
     }
@@ -205,7 +205,7 @@ pub(crate) async fn secure(
             Some((Conn::new(io, BytesMut::new()), h2, Arc::from(names), tls_info))
         }
         Ok(Err(e)) => {
-            tracing::debug!(target: "crate::serve", "handshake: {e}");
+            tracing::debug!(target: "qd_proxy::serve", "handshake: {e}");
             None
         }
         Err(_) => None,
@@ -321,7 +321,7 @@ fn fork<'s>(cx: &ConnCx, state: &'s ListenerState, fork: Option<&'s WeightedClus
     let cluster = fork.cluster(cx.shared.with_rng(cx.worker, |rng| rng.bits()))?;
     let client = cx.client();
     if !client.may(state.plan.access.as_ref(), &fork.family) || !access::admits_opaque(state, cluster, &client) {
-        tracing::debug!(target: "crate::serve", connection = cx.entry.id, "{}", Fault::Denied);
+        tracing::debug!(target: "qd_proxy::serve", connection = cx.entry.id, "{}", Fault::Denied);
         return None;
     }
     Some(cluster)
@@ -347,7 +347,7 @@ async fn by_name(cx: &ConnCx, state: &ListenerState, conn: Conn, name: Option<&s
     match fork(cx, state, found.map(|(_, fork)| fork).or(state.opaque.as_ref())) {
         Some(cluster) => opaque(cx, state, cluster, conn, None).await,
         None => {
-            tracing::debug!(target: "crate::serve", connection = cx.entry.id, "no cluster for this name");
+            tracing::debug!(target: "qd_proxy::serve", connection = cx.entry.id, "no cluster for this name");
             conn.io.reset_on_close();
         }
     }
@@ -394,7 +394,7 @@ pub(crate) async fn opaque(
             Err(fault) => {
                 endpoint.failed();
                 going.verdict(Verdict::Failure);
-                tracing::debug!(target: "crate::serve", connection = cx.entry.id, "{fault}");
+                tracing::debug!(target: "qd_proxy::serve", connection = cx.entry.id, "{fault}");
                 if tried.contains(&endpoint.id) {
                     conn.io.reset_on_close();
                     return;

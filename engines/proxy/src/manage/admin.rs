@@ -36,7 +36,7 @@ const MAX_BODY_BYTES: usize = 1_024;
 
 /// Access to the log filter, for `/proxy-log-level`.
 pub trait LogLevel: Send + Sync {
-    /// The present filter, such as `warn,crate=debug`.
+    /// The present filter, such as `warn,qd_proxy=debug`.
     fn get(&self) -> String;
 
     /// Sets the filter.

@@ -408,7 +408,7 @@ impl ProxyEngine {
                             Some(scope) => {
                                 if let Err(error) = EndpointState::save(scope, &proxy, &discovered) {
                                     tracing::warn!(
-                                        target: "crate::engine",
+                                        target: "qd_proxy::engine",
                                         "cannot hand over the proxy's endpoints: {error}"
                                     );
                                 }

@@ -90,7 +90,7 @@ fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts)
             Ok(()) => counts.written.fetch_add(count, Ordering::Relaxed),
             Err(_) if count == 0 => 0,
             Err(e) => {
-                tracing::warn!(target: "crate::access", "cannot write the access log: {e}");
+                tracing::warn!(target: "qd_proxy::access", "cannot write the access log: {e}");
                 counts.lost.fetch_add(count, Ordering::Relaxed)
             }
         };

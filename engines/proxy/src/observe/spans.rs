@@ -103,7 +103,7 @@ impl Tracer {
         let spans = self.spans.lock().take()?;
         let target = Target::new(&self.plan);
         if target.is_none() {
-            tracing::warn!(target: "crate::spans", "invalid collector address `{}`", self.plan.endpoint);
+            tracing::warn!(target: "qd_proxy::spans", "invalid collector address `{}`", self.plan.endpoint);
         }
         let (counts, service) = (Arc::clone(&self.counts), self.plan.service.clone());
         Some(export(spans, target, service, counts))
@@ -207,7 +207,7 @@ async fn export(mut spans: mpsc::Receiver<Span>, mut target: Option<Target>, ser
         match sent {
             Ok(()) => counts.sent.fetch_add(count, Ordering::Relaxed),
             Err(e) => {
-                tracing::debug!(target: "crate::spans", "cannot export spans: {e}");
+                tracing::debug!(target: "qd_proxy::spans", "cannot export spans: {e}");
                 counts.lost.fetch_add(count, Ordering::Relaxed)
             }
         };

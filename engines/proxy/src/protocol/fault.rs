@@ -12,7 +12,8 @@ use crate::{
     protocol::{side::TransferError, translate::Untranslatable},
 };
 
-pub(crate) const CAUSE: &[u8] = qd_proxy_policy::cause::CAUSE_HEADER.as_bytes();
+/// The header that names the cause of an error from the proxy. The name is Linkerd's.
+pub(crate) const CAUSE: &[u8] = b"l5d-proxy-error";
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Fault {

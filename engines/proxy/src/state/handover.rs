@@ -155,7 +155,7 @@ impl ConnCx {
             && let Err(error) = connections.park(phase.as_str(), socket, &conn.rbuf)
         {
             tracing::warn!(
-                target: "crate::handover",
+                target: "qd_proxy::handover",
                 connection = self.entry.id, "cannot hand over the connection: {error}"
             );
         }

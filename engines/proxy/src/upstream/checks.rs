@@ -90,7 +90,7 @@ async fn check(shared: Arc<Shared>, cluster: Arc<Cluster>, endpoint: Arc<Endpoin
         if turn == Some(HealthChange::Down) {
             let why = checked.health.last_error().unwrap_or_default();
             tracing::warn!(
-                target: "crate::checks",
+                target: "qd_proxy::checks",
                 cluster = &*cluster.name,
                 endpoint = &*endpoint.name,
                 "endpoint is unhealthy: {why}"
@@ -102,7 +102,7 @@ async fn check(shared: Arc<Shared>, cluster: Arc<Cluster>, endpoint: Arc<Endpoin
     match turn {
         Some(HealthChange::Up) => {
             tracing::info!(
-                target: "crate::checks",
+                target: "qd_proxy::checks",
                 cluster = &*cluster.name,
                 endpoint = &*endpoint.name,
                 "endpoint is healthy again"

@@ -197,7 +197,7 @@ pub(crate) fn copies(cx: &ConnCx, route_state: &RouteState, scratch: &RequestScr
         tokio::spawn(async move {
             if !copy(&shared, worker, &copies, &head, framing, body).await {
                 tracing::debug!(
-                    target: "crate::client",
+                    target: "qd_proxy::client",
                     cluster = &*copies.cluster.name, "mirrored request got no response"
                 );
             }

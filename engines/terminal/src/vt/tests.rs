@@ -4,6 +4,8 @@ mod checkpoint;
 mod packed;
 mod props;
 
+use std::time::Instant;
+
 use alacritty_terminal::{grid::Dimensions, index::Line};
 use qd_tty::{Attrs, Color, Sym};
 

@@ -2,7 +2,7 @@
 //!
 //! An [`Instance`] corresponds to one `firecracker` process: it executes API requests on a [`qd_vm::Machine`]. [`api`]
 //! serves it on a socket, [`VmEngine`] manages the instances of a session, and [`names`] locates their sockets.
-//! `engines/vm/model` defines the requests and their allowed order.
+//! `qd_vm::model` defines the requests and their allowed order.
 
 #![cfg(target_arch = "x86_64")]
 

@@ -92,7 +92,7 @@ impl Logger {
             });
         }
         if s.show_log_origin.unwrap_or(false) {
-            head.push_str(":crate::");
+            head.push_str(":qd_vm_host::");
             head.push_str(origin);
         }
         let line = format!("{head}] {}\n", text.replace(char::is_control, " "));

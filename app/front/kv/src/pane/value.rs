@@ -1,7 +1,8 @@
 //! Text forms of keys and values, and detection of a value's format.
 
 use qd_core::Timestamp;
-use qd_proxy_content::{Body, Kind, Limits, Rules, View, escape, show};
+use qd_os::text::escape_line;
+use qd_proxy_content::{Body, Kind, Limits, Rules, View, show};
 
 use crate::kubernetes::{self, MAGIC as KUBERNETES_MAGIC};
 
@@ -29,12 +30,12 @@ pub(crate) fn key_text(key: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(key) else {
         return escape_bytes(key);
     };
-    if escape(text) == text {
+    if escape_line(text) == text {
         return text.to_owned();
     }
     let characters = text.split_inclusive(|_| true);
     let escaped = characters.map(|character| {
-        if character == "\\" || escape(character) != character {
+        if character == "\\" || escape_line(character) != character {
             escape_bytes(character.as_bytes())
         } else {
             character.to_owned()
@@ -142,11 +143,11 @@ pub(super) fn type_name(value: &[u8]) -> &'static str {
 pub(super) fn preview(value: &[u8]) -> String {
     const MAX_PREVIEW_BYTES: usize = 200;
     if let Some((version, kind)) = kubernetes::type_of(value) {
-        return escape(&format!("{version} {kind}"));
+        return escape_line(&format!("{version} {kind}"));
     }
     let cut = value.get(..MAX_PREVIEW_BYTES).unwrap_or(value);
     match text(cut) {
-        Some(t) => escape(&t.split_whitespace().collect::<Vec<_>>().join(" ")),
+        Some(t) => escape_line(&t.split_whitespace().collect::<Vec<_>>().join(" ")),
         None => {
             // Embedded strings are more useful than hex.
             let words: Vec<String> = cut

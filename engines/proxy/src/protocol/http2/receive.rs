@@ -31,7 +31,7 @@ impl Session {
     /// Handles the complete frames at the start of `input`, and returns their length. An error closes the session.
     pub(crate) fn receive(&mut self, input: &[u8]) -> usize {
         self.receive_frames(input).unwrap_or_else(|reason| {
-            tracing::debug!(target: "crate::http2::receive", "HTTP/2 connection error: {reason}");
+            tracing::debug!(target: "qd_proxy::http2::receive", "HTTP/2 connection error: {reason}");
             self.fail(reason);
             input.len()
         })

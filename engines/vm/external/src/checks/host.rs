@@ -16,7 +16,7 @@ use qd_inspect::{
 use roxmltree::Document;
 
 use super::start::{Certainty, Obstacle};
-use crate::{Guest, Manager, domain, files, setup::NeededPort, socket::Client};
+use crate::{Guest, Manager, files, setup::NeededPort, socket::Client};
 
 const SAVE_HEADER_BYTES: usize = 92;
 
@@ -73,7 +73,7 @@ fn unsupported(guest: &Guest, root: &Path) -> Option<Obstacle> {
     let reason = match entries("cpu").find(|node| node.attribute("name") == Some(model)) {
         None => text!("{} does not know its CPU model {}", emulator, model),
         Some(cpu) if cpu.attribute("usable") == Some("no") => {
-            let blocker = domain::attribute(cpu, "blocker", "name").unwrap_or_default();
+            let blocker = crate::xml::attribute(cpu, "blocker", "name").unwrap_or_default();
             text!(
                 "its CPU model {} needs features that this host lacks, such as {}",
                 model,

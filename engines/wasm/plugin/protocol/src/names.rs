@@ -16,6 +16,11 @@ macro_rules! permissions {
             pub fn name(self) -> &'static str {
                 match self { $($name => stringify!($name),)* }
             }
+
+            /// Returns a short phrase for a prompt, such as `Run commands`.
+            pub fn description(self) -> &'static str {
+                match self { $($name => $description,)* }
+            }
         }
     };
 }

@@ -18,7 +18,7 @@ use crate::{
     context::Context,
     observation::Observation,
     processes::{label, process_name},
-    quotes::{LONG_QUOTE, SHORT_QUOTE, gist, quote, quote_error},
+    quotes::{LONG_QUOTE, SHORT_QUOTE, quote, quote_error},
     remedy,
     table::{
         CRASH_LOOP, UNIT_FAILED,
@@ -56,7 +56,7 @@ fn last_words(log: &Log) -> Option<(ErrorMessage, bool)> {
 
 /// Returns the cause for a headline. In a long one, the directory of a file gives way to the setting that it names.
 fn gist(error: &ErrorMessage) -> String {
-    let whole = gist(error);
+    let whole = crate::quotes::gist(error);
     let path = error
         .path
         .as_ref()
