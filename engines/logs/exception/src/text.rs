@@ -91,6 +91,10 @@ pub(crate) fn restore_lines(text: &str) -> Cow<'_, str> {
     if text.contains("\r ") || text.contains("\r\t") || text.contains("\rTraceback") {
         text = text.replace("\r\n", "\n").replace('\r', "\n").into();
     }
+    // Ruby writes the position and the message separately, and Passenger makes a line of each write.
+    if text.contains("'\n: ") {
+        text = text.replace("'\n: ", "': ").into();
+    }
     if text.contains("Stack trace: #0 ") {
         let is_numbered = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
         text = break_before(&text, " #", is_numbered).into();

@@ -1,5 +1,7 @@
 //! Follows a stack trace behind a learned prefix, and removes that prefix from an entry's message.
 
+use std::iter::Peekable;
+
 use super::carried::Carried;
 use super::crash::{self, Section};
 use super::frames::{self, FrameKind, LONG_ROW_BYTES, TraceHints};
@@ -117,6 +119,10 @@ impl PrefixedTrace {
             };
         };
         let is_frame = frames::kind(own.text).is_some();
+        let mut later = later.peekable();
+        if is_frame && !self.is_before_frames() && self.starts_split_head(own, &mut later) {
+            return TraceRelation::Ends;
+        }
         let step = match self.phase {
             Phase::Lead(count @ 2..) if !is_frame => Some((self.section, Phase::Lead(count - 1))),
             Phase::Lead(_) if !is_frame => Some((self.section, Phase::Body)),
@@ -139,6 +145,17 @@ impl PrefixedTrace {
         } else {
             TraceRelation::Ends
         }
+    }
+
+    /// Whether a frame is the position of Ruby's next exception, whose message is the next line.
+    fn starts_split_head<'a>(
+        &self,
+        frame: OwnLine<'_>,
+        later: &mut Peekable<impl Iterator<Item = Carried<'a>>>,
+    ) -> bool {
+        // Reading the next row is costly, and only Ruby's frames end with a quote.
+        let next = frame.text.ends_with(b"'").then(|| self.strip(later.peek()?)).flatten();
+        next.is_some_and(|next| trace_start::is_split_head(frame.text, next.text))
     }
 
     /// Returns the state after a line that is not a frame. Ordinary entries may have the same prefix, so this is

@@ -102,6 +102,13 @@ pub(super) fn is_head(text: &[u8]) -> bool {
         || starts_with_type(text) && frames::names_exception(text)
 }
 
+/// Whether two lines are the position and the message of an exception of Ruby. It writes them separately, and a wrapper
+/// such as Passenger makes a line of each write.
+pub(super) fn is_split_head(position: &[u8], message: &[u8]) -> bool {
+    let whole = || [position, message].concat();
+    message.starts_with(b": ") && position.ends_with(b"'") && is_head(&whole())
+}
+
 /// Returns the index of the line that names the exception, among those before a frame.
 fn find_exception(before: &[OwnLine<'_>], kind: FrameKind) -> Option<usize> {
     if kind == FrameKind::Python {
@@ -117,6 +124,8 @@ fn find_exception(before: &[OwnLine<'_>], kind: FrameKind) -> Option<usize> {
         }
         if is_head(line.text) {
             return Some(index);
+        } else if index > 0 && is_split_head(before[index - 1].text, line.text) {
+            return Some(index - 1);
         } else if is_head(text) {
             indented = Some(index);
         } else if distance <= MAX_MENTION_DISTANCE && frames::names_exception(text)
@@ -132,7 +141,12 @@ fn find_exception(before: &[OwnLine<'_>], kind: FrameKind) -> Option<usize> {
 }
 
 /// Returns how the first line introduces the `exception` that follows the others.
-fn introduction(first: &OwnLine<'_>, between: &[OwnLine<'_>], exception: &[u8]) -> Option<Head> {
+fn introduction(first: &OwnLine<'_>, between: &[OwnLine<'_>], exception: &OwnLine<'_>) -> Option<Head> {
+    // A logger's header starts a message of its own, as it does without the prefix.
+    if exception.logged_level().is_some() {
+        return None;
+    }
+    let exception = exception.text;
     if let Some(headline) = crash::headline(first.text) {
         // Node prints the source code first, and Python the name of the thread.
         let section = Some(headline.section(first.text));
@@ -181,7 +195,7 @@ fn start_with_prefix(before: &[Carried<'_>], anchor: &Anchor<'_>) -> Option<Trac
     let exception = find_exception(&own, anchor.frame.kind);
     let head = match exception {
         Some(0) => Head::Exception,
-        Some(index) => introduction(&own[0], &own[1..index], own[index].text)?,
+        Some(index) => introduction(&own[0], &own[1..index], &own[index])?,
         None => is_untyped_head(&own, anchor).then_some(Head::Untyped)?,
     };
     let text = exception.map_or(&b""[..], |index| own[index].text);

@@ -193,7 +193,9 @@ fn unusual_forms_behind_a_prefix_are_one_group() {
         KeyError: 'sku', referer: /a\n";
     let above = "[ERROR] KeyError: 'sku'\nTraceback (most recent call last):\n  File \"/srv/a.py\", line 3, in pay\n    \
         return prices[sku]\nEND of the request\n";
+    let split_head = "/srv/a.rb:9:in `parse'\n: invalid byte (ArgumentError)\n\tfrom /srv/main.rb:2:in `run'\n";
     let cases = [
+        (split_head, "2 ArgumentError parse"),
         (properties, "2 StoreError open"),
         (suffix, "2 KeyError pay"),
         (above, "2 KeyError pay"),
