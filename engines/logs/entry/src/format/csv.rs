@@ -11,6 +11,7 @@ use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, Level, UNKNOWN, WARN};
 use super::{Lookup, Quick, Shape, csv_bare_quotes, embedded, http, json, message};
 use crate::records::FENCE;
+use crate::records::catalog::LevelScale;
 use crate::stamp::{self, Stamp, Zone};
 
 #[derive(Debug, Clone)]
@@ -114,8 +115,8 @@ pub(super) struct Columns {
     pub level: Option<usize>,
     /// The columns that give the level if `level` has none. The earlier one wins.
     pub fallback_levels: Vec<usize>,
-    /// The levels that the numbers from 0 stand for, if they are not syslog's.
-    pub numbered_levels: &'static [String],
+    /// The meaning of the numbers in `level`. Without one, those up to 7 are syslog's.
+    pub level_scale: Option<LevelScale>,
     pub status: Option<usize>,
     pub message: Option<usize>,
     /// The columns that are shown if the message is empty. The earlier one wins.
@@ -187,11 +188,8 @@ impl Columns {
 
     fn read_level(&self, text: &[u8]) -> Level {
         let text = json::unquoted(json::unquoted(text));
-        let name = match text {
-            [digit @ b'0'..=b'9'] => self.numbered_levels.get(usize::from(*digit - b'0')),
-            _ => None,
-        };
-        super::user::level(name.map_or(text, |name| name.as_bytes()))
+        self.level_scale
+            .map_or_else(|| super::user::level(text), |scale| scale.read(text))
     }
 
     /// Returns the column of a row's message: the first of the candidates that is not empty.

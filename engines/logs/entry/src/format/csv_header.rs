@@ -9,7 +9,7 @@ use super::fields::{FieldValue, typed_with_units};
 use super::level::{self, UNKNOWN};
 use super::ranking::{self, Rank};
 use super::{Family, Format, SampleLine, message};
-use crate::records::catalog::{CATALOG, has_word, is_listed, is_named};
+use crate::records::catalog::{CATALOG, LevelScale, has_word, is_listed, is_named};
 use crate::stamp::{self, Missing, Stamp};
 
 /// The number of lines that may precede the header.
@@ -194,6 +194,12 @@ impl Sample {
             .or(columns.level)
             .or_else(|| levels.into_iter().find(has_words));
         columns.fallback_levels = self.ranked(|column| ranking::level_name(&self.header[column]));
+        // On syslog's scale, most rows would be emergencies.
+        let is_mostly_zero = |column: usize| self.is_mostly(column, |text| text.trim_matches('"') == "0");
+        columns.level_scale = columns
+            .level
+            .is_some_and(is_mostly_zero)
+            .then_some(LevelScale::Ascending);
         columns.has_wrapped_lines = true;
         // CloudWatch Logs Insights exports UTC without saying so.
         let is_insights = self
@@ -207,7 +213,8 @@ impl Sample {
 
     /// Overrides the detected roles if the header is that of a known export.
     fn apply_table_layout(&self, columns: &mut Columns) {
-        let has_all = |names: &'static [String]| self.exported(names).count() == names.len();
+        let has_column = |name: &str| self.header.iter().any(|text| is_named(text, name));
+        let has_all = |required: &[String]| required.iter().all(|names| names.split('|').any(has_column));
         let Some(layout) = CATALOG.tables.iter().find(|layout| has_all(&layout.requires)) else {
             return;
         };
@@ -216,7 +223,7 @@ impl Sample {
             columns.date = 0..0;
         }
         columns.level = self.exported(&layout.level).next().or(columns.level);
-        columns.numbered_levels = &layout.numbered_levels;
+        columns.level_scale = layout.level_scale.or(columns.level_scale);
         columns.error_if = self.exported(&layout.error_if).collect();
         let mut messages = self.exported(&layout.message);
         columns.message = messages.next().or(columns.message);

@@ -3,7 +3,7 @@
 use super::{Family, Profile, Quick, SampleLine, record};
 use crate::resolve::Resolver;
 use crate::settings::SourceSettings;
-use crate::stamp::{DAY, DateOrder, Missing, SECOND, Stamp, Zone, civil};
+use crate::stamp::{self, DAY, DateOrder, Missing, SECOND, Stamp, Zone, civil};
 
 /// A last entry within this many seconds of the file's last change confirms an order.
 const MAX_CHANGE_DELAY: i64 = 2 * DAY;
@@ -38,6 +38,13 @@ pub(super) fn quote(text: &[u8]) -> String {
     format!("`{start}{}`", if start.len() < text.len() { "…" } else { "" })
 }
 
+/// Quotes a line from its numeric date on, which may be in any column.
+fn quote_date(stamp: &Stamp, line: &[u8]) -> String {
+    let is_date =
+        |start: &usize| stamp::parse(&line[*start..]).is_some_and(|(found, _)| found.numeric == stamp.numeric);
+    quote(&line[(0..line.len()).find(is_date).unwrap_or(0)..])
+}
+
 /// Returns the order of numeric dates, and a warning if they do not determine it.
 fn date_order(
     dates: &[(Stamp, &[u8])],
@@ -55,13 +62,13 @@ fn date_order(
         .filter(|order| given.is_none_or(|given| given == *order))
         .collect();
     orders.sort_by_key(|order| invalid(*order).count());
-    if let Some((_, line)) = invalid(orders[0]).next() {
+    if let Some((stamp, line)) = invalid(orders[0]).next() {
         let order = orders[0].as_str();
         return (
             orders[0],
             Some(format!(
                 "dates are read in the order {order}, but the date in {} is not in that order",
-                quote(line)
+                quote_date(stamp, line)
             )),
         );
     }
@@ -109,7 +116,7 @@ fn date_order(
         let year = if stamp.missing == Missing::Year { String::new() } else { format!("{year}-") };
         format!(
             "the date in {} is ambiguous and is read as {year}{month:02}-{day:02}: set the date order (--date-order dmy, mdy or ymd)",
-            quote(line)
+            quote_date(stamp, line)
         )
     });
     (order, warning)

@@ -148,6 +148,17 @@ pub(crate) fn python(value: i64) -> Level {
     (value / 10).clamp(0, 5) as Level
 }
 
+/// Returns the level of a Windows event. 0 is `LogAlways`, which audits have, and numbers above 5 are a provider's own.
+pub(crate) fn windows(value: i64) -> Level {
+    match value {
+        1 => FATAL,
+        2 => ERROR,
+        3 => WARN,
+        5 => DEBUG,
+        _ => INFO,
+    }
+}
+
 /// Returns the level of an OpenTelemetry severity number.
 pub(crate) fn open_telemetry(value: i64) -> Level {
     if (1..=24).contains(&value) {

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 
 use super::value::Object;
+use crate::format::level::{self, Level, UNKNOWN};
 
 /// The catalogue. A test checks that it parses.
 pub(crate) static CATALOG: LazyLock<Catalog> =
@@ -107,12 +108,11 @@ pub(super) struct RecordLayout {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct TableLayout {
-    /// The columns that identify it.
+    /// The columns that identify it. `|` separates alternatives.
     pub requires: Vec<String>,
     pub time: Vec<String>,
     pub level: Vec<String>,
-    /// The levels that the numbers from 0 stand for, if they are not syslog's.
-    pub numbered_levels: Vec<String>,
+    pub level_scale: Option<LevelScale>,
     /// The columns that make a row an error unless they are empty.
     pub error_if: Vec<String>,
     /// The columns of the message. Each row shows the first that is not empty.
@@ -147,12 +147,29 @@ pub(super) enum ValueEncoding {
 /// The meaning of a level that is a number.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum LevelScale {
+pub(crate) enum LevelScale {
     /// Only words are levels.
     #[default]
     Words,
     Syslog,
     Otlp,
+    /// From 0 for debug upwards.
+    Ascending,
+    Windows,
+}
+
+impl LevelScale {
+    /// Returns the level that a word or a number stands for.
+    pub(crate) fn read(self, text: &[u8]) -> Level {
+        let numbers = match self {
+            LevelScale::Words => |_| UNKNOWN,
+            LevelScale::Syslog => level::syslog,
+            LevelScale::Otlp => level::open_telemetry,
+            LevelScale::Ascending => level::number,
+            LevelScale::Windows => level::windows,
+        };
+        level::value(text, numbers)
+    }
 }
 
 /// Text with one record a line.

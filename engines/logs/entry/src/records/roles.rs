@@ -1,8 +1,8 @@
 //! Finds the time, the level and the message among a record's members.
 
-use super::catalog::{CATALOG, LevelScale, RecordLayout, is_named};
+use super::catalog::{CATALOG, RecordLayout, is_named};
 use super::value::{Json, Object};
-use crate::format::level::{self, ERROR, Level, UNKNOWN};
+use crate::format::level::{ERROR, Level, UNKNOWN};
 use crate::format::ranking::{self, Rank};
 use crate::format::record;
 use crate::stamp::{self, Missing, Stamp};
@@ -166,17 +166,12 @@ pub(super) fn stated_level(record: &Object, layout: &RecordLayout) -> Option<Lev
     {
         return Some(ERROR);
     }
-    let scale: fn(i64) -> Level = match layout.level_scale {
-        LevelScale::Words => |_| UNKNOWN,
-        LevelScale::Syslog => level::syslog,
-        LevelScale::Otlp => level::open_telemetry,
-    };
     let in_layout = layout.level.iter().find_map(|path| {
         let text = record.scalar(path)?;
         // Protobuf's JSON may name the number: `SEVERITY_NUMBER_ERROR2`.
         let name = text.strip_prefix("SEVERITY_NUMBER_");
         let text = name.map_or(text, |name| name.trim_end_matches(char::is_numeric));
-        known(level::value(text.as_bytes(), scale))
+        known(layout.level_scale.read(text.as_bytes()))
     });
     let by_name = || {
         let mut candidates = named(record, &CATALOG.names.level);

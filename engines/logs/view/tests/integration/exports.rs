@@ -1,6 +1,7 @@
 //! Exports of log stores, the order of their entries, and entries that span many blocks.
 
 use qd_logs_view::{Options, Selection, View};
+use serde_json::json;
 
 use crate::common::{Log, rows};
 
@@ -38,6 +39,69 @@ fn message_column_has_the_level_and_fields_of_its_line() {
     assert_eq!(log.levels(), ["error", "info"]);
     assert_eq!(log.times()[0], "2027-01-02T10:00:00Z");
     assert_eq!(log.lines("order:7").len(), 1);
+}
+
+#[test]
+fn levels_of_windows_events_have_their_own_scale() {
+    let rows = |row: &dyn Fn(u8) -> String| Vec::from_iter([0, 1, 2, 3, 4, 5, 8].map(row));
+    let time = "2027-01-02T10:00:00Z";
+    for (names, values) in [
+        (["EventLevelName", "Computer"], ["LogAlways", "a"]),
+        (["LevelDisplayName", "LogName"], ["Informationen", "System"]),
+        (["Channel", "EventID"], ["Security", "4624"]),
+    ] {
+        let cells = rows(&|level| format!("{time},{level},{},logged on", values.join(",")));
+        let records = rows(&|level| {
+            json!({"TimeCreated": time, "Level": level, names[0]: values[0], names[1]: values[1]}).to_string()
+        });
+        for text in [
+            format!("TimeCreated,Level,{},Message\n{}\n", names.join(","), cells.join("\n")),
+            format!("[{}]", records.join(",")),
+            records.join("\n"),
+        ] {
+            let expected = ["info", "fatal", "error", "warn", "info", "debug", "info"];
+            assert_eq!(Log::new(&text).levels(), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn table_whose_levels_are_mostly_zero_is_not_read_as_syslog() {
+    let levels = |numbers: [u8; 3]| {
+        let rows = numbers.map(|level| format!("2027-01-02T10:00:00Z,{level},paid\n"));
+        Log::new(format!("time,level,message\n{}", rows.concat())).levels()
+    };
+    assert_eq!(levels([0, 0, 3]), ["debug", "debug", "error"]);
+    assert_eq!(levels([6, 0, 4]), ["info", "fatal", "warn"]);
+}
+
+#[test]
+fn warning_about_the_date_order_quotes_the_date() {
+    let row = "0f8fad5b-d9cb-469f-a165-70867728950e,\"4/6/2026, 8:03:39 AM\",paid\n";
+    let problems = Log::new(format!("tenant,time,message\n{row}{row}")).problems();
+    assert!(problems.contains("the date in `4/6/2026, 8:03:39 AM"), "{problems}");
+}
+
+#[test]
+fn exception_with_a_header_of_its_own_is_not_a_part_of_the_message_before_it() {
+    let python = "Traceback (most recent call last):\n  File \"/srv/a.py\", line 3, in pay\nKeyError: 'sku'";
+    let java = "java.io.IOException: closed\n\tat a.Cart.pay(Cart.java:1)\n\tat a.Cart.run(Cart.java:2)";
+    let header = "2027-01-02 10:00:00,120 | ERROR | shop | ";
+    let wrappers: [fn(&str) -> String; 3] = [
+        str::to_owned,
+        |line| json!({"timestamp": 1_798_884_000_120_u64, "message": line}).to_string(),
+        |line| format!("2027-01-02T10:00:00.120+00:00 app[web.1]: {line}"),
+    ];
+    for (trace, wrap) in [python, java]
+        .into_iter()
+        .flat_map(|trace| wrappers.map(|wrap| (trace, wrap)))
+    {
+        for (own_header, entries) in [(header, 2), ("", 1)] {
+            let lines = format!("{header}cannot pay\n{own_header}{trace}");
+            let text = String::from_iter(lines.lines().map(|line| wrap(line) + "\n"));
+            assert_eq!(Log::new(&text).levels(), vec!["error"; entries], "{text}");
+        }
+    }
 }
 
 #[test]
