@@ -5,13 +5,14 @@
 //! counts as info. Disabled filters are evaluated too, for their counts. One more filter can be
 //! [previewed](crate::View::preview) while it is typed.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use memchr::memmem;
 use qd_core::filter::{Expr, Query, TermKind};
 use qd_core::{Filter, Schema, Severity, TimeContext};
 use qd_logs_entry::internal::{INFO, LEVELS, Level, NONE, UNKNOWN, is_time_or_level, level_number};
 use qd_logs_entry::{Entry, Error, Result};
-use regex::bytes::{Regex, RegexBuilder};
 
 use crate::block::Lines;
 use crate::entry_rows::EntryRows;
@@ -81,8 +82,9 @@ pub fn schema() -> Schema {
 /// The shared filter language as a predicate.
 struct Language {
     filter: ObservedFilter,
-    quick: Option<Regex>,
+    needle: Option<Needle>,
     reads_time_or_level: bool,
+    reads_only_level: bool,
 }
 
 impl Predicate for Language {
@@ -102,19 +104,51 @@ impl Predicate for Language {
         self.reads_time_or_level
     }
 
+    fn reads_only_level(&self) -> bool {
+        self.reads_only_level
+    }
+
     fn rules_out(&self, text: &[u8]) -> bool {
-        let Some(needle) = &self.quick else { return false };
-        // An escape or colour sequence may encode the needle's characters or split them.
-        let is_plain = || {
-            needle.as_str().bytes().all(|c| c.is_ascii_alphanumeric()) || memchr::memchr2(b'\\', 0x1b, text).is_none()
-        };
-        !needle.is_match(text) && is_plain()
+        self.needle.as_ref().is_some_and(|needle| needle.rules_out(text))
     }
 }
 
-/// Returns a byte pattern for a word that every match must contain, with the filter language's smart case. Only ASCII
-/// words qualify.
-fn needle(expr: &Expr) -> Option<Regex> {
+/// An ASCII word that every match must contain, with the filter language's smart case.
+struct Needle {
+    finder: memmem::Finder<'static>,
+    ignores_case: bool,
+    is_alphanumeric: bool,
+}
+
+impl Needle {
+    fn new(word: &str) -> Needle {
+        let ignores_case = !word.contains(char::is_uppercase);
+        Needle {
+            finder: memmem::Finder::new(&fold_case(word.as_bytes(), ignores_case)).into_owned(),
+            ignores_case,
+            is_alphanumeric: word.bytes().all(|c| c.is_ascii_alphanumeric()),
+        }
+    }
+
+    fn rules_out(&self, text: &[u8]) -> bool {
+        // An escape or colour sequence may encode the needle's characters or split them.
+        let is_plain = || self.is_alphanumeric || memchr::memchr2(b'\\', 0x1b, text).is_none();
+        self.finder.find(&fold_case(text, self.ignores_case)).is_none() && is_plain()
+    }
+}
+
+/// Makes the two cases of each letter equal, and with them some pairs of other bytes. A copy and an exact search
+/// together are several times as fast as a pattern that ignores case.
+fn fold_case(text: &[u8], ignores_case: bool) -> Cow<'_, [u8]> {
+    if ignores_case {
+        text.iter().map(|c| c | 0x20).collect()
+    } else {
+        Cow::Borrowed(text)
+    }
+}
+
+/// Returns the longest word that every match must contain. Only ASCII words qualify.
+fn needle(expr: &Expr) -> Option<Needle> {
     let word = |expr: &Expr| match expr {
         Expr::Term(term) => match &term.kind {
             TermKind::Text(glob) => glob
@@ -129,12 +163,16 @@ fn needle(expr: &Expr) -> Option<Regex> {
         Expr::And(list) => list.iter().filter_map(word).max_by_key(String::len),
         other => word(other),
     }?;
-    let any_case = !found.chars().any(char::is_uppercase);
-    RegexBuilder::new(&regex::escape(&found))
-        .case_insensitive(any_case)
-        .unicode(false)
-        .build()
-        .ok()
+    Some(Needle::new(&found))
+}
+
+fn names_only_level(expr: &Expr) -> bool {
+    match expr {
+        Expr::All => true,
+        Expr::And(list) | Expr::Or(list) => list.iter().all(names_only_level),
+        Expr::Not(inner) => names_only_level(inner),
+        Expr::Term(term) => matches!(&term.kind, TermKind::Field { name, .. } if name == "level"),
+    }
 }
 
 fn names_time_or_level(expr: &Expr) -> bool {
@@ -159,13 +197,15 @@ pub(crate) fn compile(text: &str, now: &TimeContext) -> Result<Filter> {
 
 /// Wraps a compiled filter as a predicate.
 pub fn from_filter(filter: Filter) -> SharedPredicate {
-    let quick = needle(&filter.query().expr);
+    let needle = needle(&filter.query().expr);
     let reads_time_or_level = filter.window() != (None, None) || names_time_or_level(&filter.query().expr);
+    let reads_only_level = filter.window() == (None, None) && names_only_level(&filter.query().expr);
     let filter = ObservedFilter::new(filter);
     Arc::new(Language {
         filter,
-        quick,
+        needle,
         reads_time_or_level,
+        reads_only_level,
     })
 }
 
@@ -394,5 +434,18 @@ impl std::fmt::Debug for SavedFilters {
             )
             .field("level", &self.level.as_ref().map(|(level, _)| level))
             .finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Needle;
+
+    #[test]
+    fn needle_has_smart_case() {
+        assert!(!Needle::new("time_out@db").rules_out(b"a TIME_Out@DB b"));
+        assert!(Needle::new("timeout").rules_out(b"timestamp out"));
+        assert!(!Needle::new("Timeout").rules_out(b"a Timeout"));
+        assert!(Needle::new("Timeout").rules_out(b"a timeout"));
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use qd_logs_entry::Entry;
-use qd_logs_entry::internal::{CONTINUES, EntryParts, decode};
+use qd_logs_entry::internal::{CONTINUES, EntryParts, UNKNOWN, decode};
 
 use crate::block::Lines;
 use crate::index::{Block, Chunk};
@@ -210,6 +210,23 @@ pub(crate) fn text(lines: &Lines, range: Range<usize>) -> Cow<'_, str> {
     }
 }
 
+/// Returns the first of the lines in `range` and all of them, if they need no copy. `valid` is the block's data.
+#[inline]
+pub(crate) fn borrowed_text<'a>(lines: &Lines, valid: &'a str, range: Range<usize>) -> Option<(&'a str, &'a str)> {
+    let (first, others) = lines.list[range].split_first()?;
+    let start = first.start as usize;
+    let head = valid.get(start..start + first.len as usize)?;
+    if others.is_empty() {
+        return Some((head, head));
+    }
+    let end = others.iter().try_fold(start + head.len(), |end, line| {
+        let is_adjacent = line.start as usize == end + 1 && lines.data.get(end) == Some(&b'\n');
+        is_adjacent.then_some(end + 1 + line.len as usize)
+    })?;
+    // The rows of a live source may have line feeds of their own.
+    Some((head, valid.get(start..end).filter(|_| lines.records.is_empty())?))
+}
+
 /// Returns the entry that starts with line `n` of a block and has this text.
 #[inline]
 pub(crate) fn entry<'a>(source: &'a Source, lines: &'a Lines, n: usize, head: &'a str, whole: &'a str) -> Entry<'a> {
@@ -302,6 +319,8 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
             set(0..leading);
         }
     }
+    let reads_only_level = predicate.reads_only_level();
+    let mut results_by_level = [None; UNKNOWN as usize];
     let mut n = leading;
     while n < count {
         let end = n
@@ -310,16 +329,21 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
                 .iter()
                 .take_while(|line| !by_line && line.format == CONTINUES)
                 .count();
-        let rest = match (&long_rest, around.after) {
-            _ if end < count => None,
-            (Some(rest), _) => Some(Cow::Borrowed(rest.as_str())),
-            (None, after) => after.filter(|_| over > 0).map(|after| text(after, 0..over)),
-        };
-        let (start, len) = (lines.list[n].start as usize, lines.list[n].len as usize);
-        let matched = match valid.and_then(|valid| valid.get(start..start + len)) {
-            Some(line) if end == n + 1 && rest.is_none() => predicate.matches(&entry(source, lines, n, line, line)),
-            _ => matches(lines, n..end, rest),
-        };
+        let level = usize::from(lines.list[n].level);
+        let matched = results_by_level.get(level).copied().flatten().unwrap_or_else(|| {
+            let rest = match (&long_rest, around.after) {
+                _ if end < count => None,
+                (Some(rest), _) => Some(Cow::Borrowed(rest.as_str())),
+                (None, after) => after.filter(|_| over > 0).map(|after| text(after, 0..over)),
+            };
+            match valid.and_then(|valid| borrowed_text(lines, valid, n..end)) {
+                Some((head, whole)) if rest.is_none() => predicate.matches(&entry(source, lines, n, head, whole)),
+                _ => matches(lines, n..end, rest),
+            }
+        });
+        if reads_only_level && let Some(result) = results_by_level.get_mut(level) {
+            *result = Some(matched);
+        }
         if matched {
             set(n..end);
         }

@@ -167,6 +167,11 @@ pub trait Predicate: Send + Sync {
         true
     }
 
+    /// Whether all entries that have the same level give the same result. Entries without a level may differ.
+    fn reads_only_level(&self) -> bool {
+        false
+    }
+
     /// Returns its terms, if it is written in the shared filter language.
     fn query(&self) -> Option<&qd_core::filter::Query> {
         None

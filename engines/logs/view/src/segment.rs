@@ -183,8 +183,8 @@ impl FilteredBlock<'_> {
                 set_line_number(&mut entry, self.lines_before.map(|before| before + n as u64 + 1));
                 each(&entry, is_match)
             };
-            match valid.and_then(|valid| valid.get(line.start as usize..(line.start + line.len) as usize)) {
-                Some(text) if end == n + 1 && overhang.is_none() => visit(text, text),
+            match valid.and_then(|valid| mask::borrowed_text(lines, valid, n..end)) {
+                Some((head, whole)) if overhang.is_none() => visit(head, whole),
                 _ => {
                     let mut whole = mask::text(lines, n..end);
                     if let Some(rest) = overhang {

@@ -24,7 +24,7 @@ static HAPROXY: LazyLock<Option<Regex>> = LazyLock::new(|| {
 });
 
 /// Returns the index of the `[` before the time.
-#[inline]
+#[inline(always)]
 fn time_bracket(b: &[u8]) -> Option<usize> {
     let head = &b[..b.len().min(512)];
     let mut i = memchr(b'[', head)?;

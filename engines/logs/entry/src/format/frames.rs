@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use memchr::memchr;
+use memchr::{memchr, memmem};
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::LOOKAHEAD;
@@ -87,17 +87,41 @@ static EXCEPTION: LazyLock<Pattern> = LazyLock::new(|| {
 
 /// The parts of [`FRAME`] and [`OPENING`] that colours and escapes leave intact. Each starts with a literal of three
 /// bytes or more, so that the search is vectorised.
-static FRAME_HINT: LazyLock<Pattern> = LazyLock::new(|| {
-    let alternatives = [
-        r"at [A-Za-z_$<\\][^\s(]*\(",
-        r"at (?:async |new )?\S+ (?:\[as \S+ )?\S*\(",
-        r"at (?:async )?\S*[A-Za-z>]:\d+:\d",
-        r#"File "|File \\|Traceback \(|goroutine \d|:in [`'\\]|php\(\d|panicked at "#,
-        r"\.go:\d+(?: \+0x| \(0x|\r?\n|\\n)",
-        r"Stack trace:|\[stacktrace\]|tack backtrace:|#0 \{main",
-    ];
-    Pattern::new(&alternatives, "")
-});
+const HINTS: [&str; 5] = [
+    r"at [A-Za-z_$<\\][^\s(]*\(",
+    r"at (?:async |new )?\S+ (?:\[as \S+ )?\S*\(",
+    r"at (?:async )?\S*[A-Za-z>]:\d+:\d",
+    r#"File "|File \\|Traceback \(|goroutine \d|:in [`'\\]|php\(\d|panicked at "#,
+    r"Stack trace:|\[stacktrace\]|tack backtrace:|#0 \{main",
+];
+/// The text before the line number in a frame of Go.
+const GO_EXTENSION: &str = ".go:";
+
+static FRAME_HINT: LazyLock<Pattern> = LazyLock::new(|| Pattern::new(&HINTS, ""));
+
+/// Finds where [`FRAME_HINT`] or [`go_positions`] may first match. Most texts need only this one pass.
+static FIRST_HINT: LazyLock<Pattern> =
+    LazyLock::new(|| Pattern::new(&[&HINTS.join("|"), &regex::escape(GO_EXTENSION)], ""));
+
+/// Returns the positions of possible frames of Go. They are not among the [`HINTS`], because many loggers print
+/// `server.go:12` in every line, and a pattern is slow to reject a candidate.
+fn go_positions(text: &[u8]) -> impl Iterator<Item = usize> {
+    static FINDER: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new(GO_EXTENSION));
+    let mut from = 0;
+    std::iter::from_fn(move || {
+        loop {
+            let at = from + FINDER.find(&text[from..])?;
+            from = at + GO_EXTENSION.len();
+            let digits = text[from..].iter().take_while(|c| c.is_ascii_digit()).count();
+            let end = &text[from + digits..];
+            let has_offset = matches!(end, [b' ', b'+' | b'(', b'0', b'x', ..]);
+            let ends_line = matches!(end, [b'\n', ..] | [b'\r', b'\n', ..] | [b'\\', b'n', ..]);
+            if digits > 0 && (has_offset || ends_line) {
+                return Some(at);
+            }
+        }
+    })
+}
 
 /// One of these is in the first line of most traces.
 static HEAD_HINT: LazyLock<Pattern> =
@@ -165,7 +189,7 @@ pub(super) fn names_exception(text: &[u8]) -> bool {
 
 /// Whether a line may have a frame or an exception.
 pub(super) fn has_hint(line: &[u8]) -> bool {
-    FRAME_HINT.find(line).or_else(|| HEAD_HINT.find(line)).is_some()
+    FRAME_HINT.find(line).or_else(|| HEAD_HINT.find(line)).is_some() || go_positions(line).next().is_some()
 }
 
 /// The positions in a text at which a stack trace may be behind a prefix. They spare all other lines the search for one.
@@ -177,10 +201,16 @@ pub struct TraceHints<'a> {
 }
 
 impl<'a> TraceHints<'a> {
-    /// Searches a text of whole lines, in one pass.
+    /// Searches a text of whole lines.
     pub fn new(text: &'a [u8]) -> Self {
         let line_end = |at: usize| memchr(b'\n', &text[at..]).map_or(text.len(), |end| at + end);
-        let (mut frames, mut from) = (Vec::new(), 0);
+        let Some(mut from) = FIRST_HINT.find(text) else {
+            return TraceHints {
+                text,
+                frames: Vec::new(),
+            };
+        };
+        let mut frames = Vec::from_iter(go_positions(text));
         while let Some(at) = FRAME_HINT.find(&text[from..]).map(|found| from + found) {
             let before = text[..at].iter().rfind(|c| !matches!(c, b' ' | b'\t'));
             if before.is_some_and(|c| *c != b'\n') {
@@ -192,7 +222,7 @@ impl<'a> TraceHints<'a> {
                 from = line_end(text.len() - frame.len());
             }
         }
-        frames.reverse();
+        frames.sort_by_key(|at| std::cmp::Reverse(*at));
         TraceHints { text, frames }
     }
 

@@ -38,8 +38,14 @@ pub(super) fn may_have_status(line: &[u8], hundreds: u8) -> bool {
     let Some(last @ [.., before, a, b, c]) = line.last_chunk::<{ LANES + 4 }>() else {
         return true;
     };
-    let mut chunks = (0..line.len()).step_by(LANES).map_while(|i| line[i..].first_chunk());
-    chunks.any(has_number) || has_number(last) || is_start(*before, [*a, *b, *c]) || code(&line[..3]).is_some()
+    let mut rest = line;
+    while let Some(chunk) = rest.first_chunk() {
+        if has_number(chunk) {
+            return true;
+        }
+        rest = &rest[LANES..];
+    }
+    has_number(last) || is_start(*before, [*a, *b, *c]) || code(&line[..3]).is_some()
 }
 
 #[inline]
@@ -86,7 +92,7 @@ struct RequestFields<'a> {
 
 impl<'a> RequestFields<'a> {
     /// Takes a field. Returns whether more are needed.
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, key: &[u8], value: &'a [u8]) -> bool {
         let first_word = || {
             value[..value.len().min(9)]
@@ -96,8 +102,8 @@ impl<'a> RequestFields<'a> {
         };
         match value.first() {
             Some(b'1'..=b'5') if key == b"code" => self.code = code(value),
-            Some(b'1'..=b'5') if self.status.is_none() => {
-                self.status = code(first_word()).filter(|_| is_key(key, is_status_name));
+            Some(b'1'..=b'5') if self.status.is_none() && matches!(value, [_, _, _] | [_, _, _, b' ', ..]) => {
+                self.status = code(&value[..3]).filter(|_| key == b"status" || is_key(key, is_status_name));
             }
             Some(b'/') if !self.has_request => self.has_request = is_key(key, is_target_name),
             Some(b'C'..=b'P') => self.has_request |= is_method(first_word()),
@@ -110,13 +116,19 @@ impl<'a> RequestFields<'a> {
     }
 
     fn add_object(&mut self, object: &'a [u8], depth: usize) {
-        json::members(object, 0, &mut |key, value| {
-            let is_about_other = || matches!(key, b"upstream" | b"err" | b"error" | b"headers" | b"query" | b"body");
-            if value.starts_with(b"{") && depth < MAX_DEPTH && !is_about_other() {
-                self.add_object(value, depth + 1);
-            }
-            self.add(key, json::unquoted(value))
-        });
+        json::visit_members(
+            object,
+            0,
+            #[inline(always)]
+            |key, value| {
+                let is_about_other =
+                    || matches!(key, b"upstream" | b"err" | b"error" | b"headers" | b"query" | b"body");
+                if value.starts_with(b"{") && depth < MAX_DEPTH && !is_about_other() {
+                    self.add_object(value, depth + 1);
+                }
+                self.add(key, json::unquoted(value))
+            },
+        );
     }
 
     fn add_pairs(&mut self, text: &'a [u8]) {

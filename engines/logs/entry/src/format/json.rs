@@ -1,6 +1,7 @@
 //! JSON lines: finding two keys without parsing, and flattening a whole object.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use memchr::memchr2;
 
@@ -109,7 +110,11 @@ pub(super) fn members<'a>(b: &'a [u8], at: usize, each: &mut dyn FnMut(&'a [u8],
 
 /// As [`members`], compiled into its caller.
 #[inline(always)]
-fn visit_members<'a>(b: &'a [u8], at: usize, mut each: impl FnMut(&'a [u8], &'a [u8]) -> bool) -> Option<()> {
+pub(super) fn visit_members<'a>(
+    b: &'a [u8],
+    at: usize,
+    mut each: impl FnMut(&'a [u8], &'a [u8]) -> bool,
+) -> Option<()> {
     let mut i = blanks(b, at);
     if b.get(i) != Some(&b'{') {
         return None;
@@ -140,6 +145,13 @@ fn visit_members<'a>(b: &'a [u8], at: usize, mut each: impl FnMut(&'a [u8], &'a 
             _ => return None,
         }
     }
+}
+
+/// Returns the raw value of the quoted key at `key`, if that is certain to be a member of the object `b` itself.
+pub(super) fn value_of_key(b: &[u8], key: Range<usize>) -> Option<&[u8]> {
+    let is_top_level = b.starts_with(b"{\"") && memchr2(b'{', b'\\', &b[1..key.start]).is_none();
+    let start = (is_top_level && b.get(key.end) == Some(&b':')).then(|| blanks(b, key.end + 1))?;
+    Some(&b[start..skip(b, start)?])
 }
 
 /// The raw values of up to two dotted names; strings keep their quotes.

@@ -3,18 +3,24 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use memchr::{memchr, memchr3};
+use memchr::{memchr, memmem};
 
 use super::fields::{Field, FieldValue, Parsed, typed_with_units};
 use super::level::{self, UNKNOWN};
+use super::pairs::is_key_byte;
 use super::text::{closing, unescape};
 use super::{Quick, Shape, embedded};
 use crate::stamp;
 
-const TIME_KEYS: [&str; 5] = ["time", "ts", "t", "timestamp", "@timestamp"];
 const BODY_KEYS: [&str; 3] = ["msg", "message", "event"];
 /// The number of pairs that are searched for the time and the level.
 const MAX_HEADER_PAIRS: usize = 64;
+/// The text before auditd's time, as in `msg=audit(1772636400.123:45)`.
+const AUDIT_MARK: &[u8] = b" msg=audit(";
+
+fn is_time_key(key: &[u8]) -> bool {
+    matches!(key, b"time" | b"ts" | b"t" | b"timestamp" | b"@timestamp")
+}
 
 pub(super) fn is_level_key(key: &[u8]) -> bool {
     matches!(
@@ -25,8 +31,7 @@ pub(super) fn is_level_key(key: &[u8]) -> bool {
 
 /// Whether the first word is a pair.
 pub(super) fn starts_with_pair(line: &[u8]) -> bool {
-    let is_key = |c: &&u8| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'.' | b'-' | b'@');
-    let length = line.iter().take_while(is_key).count();
+    let length = line.iter().take_while(|c| is_key_byte(**c)).count();
     length > 0 && line.get(length) == Some(&b'=')
 }
 
@@ -34,10 +39,18 @@ pub(super) fn starts_with_pair(line: &[u8]) -> bool {
 /// Returns the number of pairs and the number of other words.
 pub fn pairs<'a>(
     line: &'a str,
-    mut i: usize,
+    start: usize,
     each: &mut dyn FnMut(&'a str, &'a str, Range<usize>) -> bool,
 ) -> (usize, usize) {
-    let b = line.as_bytes();
+    // The spans end at ASCII bytes, so they have whole characters.
+    pair_spans(line.as_bytes(), start, |key, value| {
+        each(&line[key], &line[value.clone()], value)
+    })
+}
+
+/// As [`pairs`] for bytes that need not be UTF-8, with the spans of the key and the value.
+#[inline(always)]
+fn pair_spans(b: &[u8], mut i: usize, mut each: impl FnMut(Range<usize>, Range<usize>) -> bool) -> (usize, usize) {
     let (mut good, mut bad) = (0, 0);
     while i < b.len() {
         if matches!(b[i], b' ' | b'\t' | b',' | b'{' | b'}') {
@@ -45,7 +58,8 @@ pub fn pairs<'a>(
             continue;
         }
         let start = i;
-        i = memchr3(b'=', b' ', b'"', &b[i..]).map_or(b.len(), |n| i + n);
+        // A call of `memchr` costs more than most keys do.
+        i += b[i..].iter().take_while(|c| !matches!(c, b'=' | b' ' | b'"')).count();
         if b.get(i) != Some(&b'=') || i == start {
             bad += 1;
             i += 1;
@@ -64,9 +78,7 @@ pub fn pairs<'a>(
             span
         };
         good += 1;
-        if let (Some(key), Some(value)) = (line.get(key), line.get(span.start.min(b.len())..span.end))
-            && !each(key, value, span)
-        {
+        if !each(key, span) {
             break;
         }
     }
@@ -80,26 +92,23 @@ pub(super) fn quick(line: &[u8], is_main: bool) -> Option<Quick> {
 }
 
 fn read_header(line: &[u8], is_main: bool) -> Option<Quick> {
-    let (mut stamp, mut level, mut date) = (None, None, None);
+    let (mut stamp, mut level, mut date) = (None, None, None::<&[u8]>);
     let mut seen = 0;
-    let text = crate::decode::text(line);
-    let (good, bad) = pairs(&text, 0, &mut |key, value, _| {
+    let (good, bad) = pair_spans(line, 0, |key, value| {
+        let (key, value) = (&line[key], &line[value]);
         seen += 1;
-        if stamp.is_none() && TIME_KEYS.contains(&key) {
+        if stamp.is_none() && is_time_key(key) {
             // FortiGate has `date=2026-03-04 time=15:00:00`.
-            let joined = date.and_then(|date| stamp::parse(format!("{date} {value}").as_bytes()));
-            stamp = joined
-                .or_else(|| stamp::parse(value.as_bytes()))
-                .map(|(stamp, _)| stamp);
-        } else if level.is_none() && is_level_key(key.as_bytes()) {
-            level = Some(level::value(value.as_bytes(), |_| UNKNOWN));
-        } else if key == "date" {
+            let joined = date.and_then(|date| stamp::parse(&[date, b" ", value].concat()));
+            stamp = joined.or_else(|| stamp::parse(value)).map(|(stamp, _)| stamp);
+        } else if level.is_none() && is_level_key(key) {
+            level = Some(level::value(value, |_| UNKNOWN));
+        } else if key == b"date" {
             date = Some(value);
         }
         (stamp.is_none() || level.is_none()) && seen < MAX_HEADER_PAIRS
     });
-    // auditd has `msg=audit(1772636400.123:45)`.
-    let audit = || stamp::parse(text.split_once(" msg=audit(")?.1.as_bytes()).map(|(stamp, _)| stamp);
+    let audit = || stamp::parse(&line[memmem::find(line, AUDIT_MARK)? + AUDIT_MARK.len()..]).map(|(stamp, _)| stamp);
     let stamp = stamp.or_else(audit);
     let is_entry = stamp.is_some() || level.is_some_and(|level| level != UNKNOWN) || is_main && good >= 2 && bad == 0;
     is_entry.then(|| Quick::new(stamp, level.unwrap_or(UNKNOWN)).with_shape(Shape::Record))

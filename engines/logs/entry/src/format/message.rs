@@ -2,6 +2,8 @@
 //!
 //! Wrappers nest in any order. [`inner_lines`] removes them one at a time, for the level, the fields and the message.
 
+use std::borrow::Cow;
+
 use memchr::memchr_iter;
 
 use super::crash::{self, Headline};
@@ -10,7 +12,7 @@ use super::header::{self, LevelRule};
 use super::level::{self, ERROR, INFO, Level, UNKNOWN};
 use super::record::{self, Keys};
 use super::text::{unescape, without_colours};
-use super::{Quick, Shape, access, container, json, klog, logfmt, special, syslog, timed};
+use super::{Quick, Shape, access, container, json, klog, logfmt, prose, special, syslog, timed};
 use crate::records::combined_level;
 use crate::stamp::{self, Stamp};
 
@@ -29,20 +31,24 @@ fn logfmt_message(line: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the line inside a record of JSON or logfmt, a JSON string, or a line of CRI.
-fn inner_line(line: &[u8]) -> Option<Vec<u8>> {
+fn inner_line(line: &[u8]) -> Option<Cow<'_, [u8]>> {
     let line = line.trim_ascii();
     let inner = match line.first()? {
-        b'{' => json::bytes(record::raw_message(line)?).into_owned(),
-        b'"' => serde_json::from_slice::<String>(line).ok()?.into_bytes(),
-        b'0'..=b'9' => line[container::cri_fragment(line)?.text].to_vec(),
-        _ => logfmt_message(line)?,
+        b'{' => json::bytes(record::raw_message(line)?),
+        b'"' => serde_json::from_slice::<String>(line).ok()?.into_bytes().into(),
+        b'0'..=b'9' => line[container::cri_fragment(line)?.text].into(),
+        _ => logfmt_message(line)?.into(),
     };
-    Some(without_colours(inner.trim_ascii_end()).into_owned())
+    Some(match inner {
+        Cow::Borrowed(inner) => without_colours(inner.trim_ascii_end()),
+        Cow::Owned(inner) => without_colours(inner.trim_ascii_end()).into_owned().into(),
+    })
 }
 
 /// Returns the lines that are nested in a line, from the outside in.
 pub(super) fn inner_lines(line: &[u8]) -> impl Iterator<Item = Vec<u8>> + use<> {
-    std::iter::successors(inner_line(line), |line| inner_line(line)).take(MAX_WRAPPERS)
+    let unwrap = |line: &[u8]| inner_line(line).map(Cow::into_owned);
+    std::iter::successors(unwrap(line), move |line| unwrap(line)).take(MAX_WRAPPERS)
 }
 
 /// Returns the innermost line, if `line` is a wrapper.
@@ -55,18 +61,19 @@ fn known(level: Level) -> Option<Level> {
     (level != UNKNOWN).then_some(level)
 }
 
-/// Gives a wrapper the level of the lines in it, and their time if it has none.
-fn with_inner_lines(mut outer: Quick, line: &[u8]) -> Quick {
-    for inner in inner_lines(line) {
-        let inner = as_output(None, &inner, outermost(&inner));
-        let level = match (inner.level, inner.shape) {
-            (..ERROR | UNKNOWN, Shape::Crash(_)) => ERROR,
-            (level, _) => level,
-        };
-        outer.level = combined_level(known(outer.level), known(level)).unwrap_or(UNKNOWN);
-        outer.stamp = outer.stamp.or(inner.stamp.filter(|stamp| !stamp.is_weak));
-    }
-    outer
+/// Gives a wrapper the level of the lines in it, and their time if it has none. It opens at most `depth` wrappers.
+fn with_inner_lines(mut outer: Quick, line: &[u8], depth: usize) -> Quick {
+    let Some(text) = (depth > 0).then(|| inner_line(line)).flatten() else {
+        return outer;
+    };
+    let inner = as_output(None, &text, outermost(&text));
+    let level = match (inner.level, inner.shape) {
+        (..ERROR | UNKNOWN, Shape::Crash(_)) => ERROR,
+        (level, _) => level,
+    };
+    outer.level = combined_level(known(outer.level), known(level)).unwrap_or(UNKNOWN);
+    outer.stamp = outer.stamp.or(inner.stamp.filter(|stamp| !stamp.is_weak));
+    with_inner_lines(outer, &text, depth - 1)
 }
 
 /// Completes the reading of a record. One that states its level is opened only if it may be a shipper's, which defaults
@@ -75,7 +82,7 @@ fn with_inner_lines(mut outer: Quick, line: &[u8]) -> Quick {
 pub(super) fn complete_record(outer: Quick, line: &[u8]) -> Quick {
     let has_escaped_object = || memchr_iter(b'\\', line).any(|at| line[..at].ends_with(b"\"{"));
     if outer.level == UNKNOWN || outer.level <= INFO && has_escaped_object() {
-        with_inner_lines(outer, line)
+        with_inner_lines(outer, line, MAX_WRAPPERS)
     } else {
         outer
     }
@@ -84,7 +91,7 @@ pub(super) fn complete_record(outer: Quick, line: &[u8]) -> Quick {
 /// Reads the message of a store's record, with every line in it.
 pub(super) fn stored(line: &[u8]) -> Quick {
     let line = without_colours(line.trim_ascii_end());
-    let mut quick = with_inner_lines(as_output(None, &line, outermost(&line)), &line);
+    let mut quick = with_inner_lines(as_output(None, &line, outermost(&line)), &line, MAX_WRAPPERS);
     if matches!((quick.level, quick.shape), (..ERROR | UNKNOWN, Shape::Crash(_))) {
         quick.level = ERROR;
     }
@@ -126,10 +133,15 @@ pub(super) fn quick(line: &[u8]) -> Quick {
 #[inline]
 fn outermost(line: &[u8]) -> Quick {
     let text = line.trim_ascii_start();
-    let known = structured(text).or_else(|| request(text));
+    let is_prose = prose::is_prose(text);
+    let known = if is_prose {
+        None
+    } else {
+        structured(text).or_else(|| request(text))
+    };
     let quick = known.unwrap_or_else(|| {
         let start = usize::from(text.starts_with(b"["));
-        let Some((stamp, length)) = stamp::parse(&text[start..]) else {
+        let Some((stamp, length)) = (!is_prose).then(|| stamp::parse(&text[start..])).flatten() else {
             return timed::level_first(text, LevelRule::Strict).unwrap_or(Quick::new(None, UNKNOWN));
         };
         let rest = &text[start + length..];

@@ -11,7 +11,7 @@ pub(super) fn first_word(line: &[u8]) -> Option<&[u8]> {
 }
 
 /// Whether only the formats for which [`Family::may_take_prose`] holds can take this line.
-#[inline]
+#[inline(always)]
 pub(super) fn is_prose(line: &[u8]) -> bool {
     let Some(word) = first_word(line) else { return false };
     let start = word.first_chunk::<3>().map(|start| start.map(|c| c | 0x20));

@@ -48,7 +48,7 @@ pub(super) fn clean(mut line: &[u8], may_have_colours: bool) -> Cow<'_, [u8]> {
 }
 
 /// As [`clean`], and turns no-break spaces, which text copied from a page has, into spaces.
-#[inline]
+#[inline(always)]
 pub(super) fn normalise(line: &[u8], may_be_styled: bool) -> Cow<'_, [u8]> {
     let line = clean(line, may_be_styled);
     match may_be_styled.then(|| memchr::memchr(0xc2, &line).and_then(|_| std::str::from_utf8(&line).ok())) {

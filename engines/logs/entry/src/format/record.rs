@@ -1,5 +1,10 @@
 //! JSON records: which keys hold the time, the level and the message.
 
+use std::sync::LazyLock;
+
+use memchr::memmem;
+use regex::bytes::Regex;
+
 use super::fields::{FieldValue, Parsed};
 use super::json::{self, unquoted};
 use super::level::{self, Level, UNKNOWN};
@@ -86,6 +91,12 @@ pub(crate) const BODY: [&str; 17] = [
     "MessageTemplate",
     "textPayload",
 ];
+
+/// Finds the best key of [`BODY`].
+static MESSAGE_KEY: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new("\"message\""));
+/// Matches any text that has a key of [`BODY`]. With the opening quote, the search would stop at every string.
+static BODY_KEY: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(&format!("(?:{})\"", BODY.map(regex::escape).join("|"))).ok());
 
 /// The usual keys of a source's records, as dotted names. A key is empty if the sample had none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -343,8 +354,15 @@ fn offer<T>(
 
 /// Returns the raw value of the message, which is a string or a logged object.
 pub(super) fn raw_message(line: &[u8]) -> Option<&[u8]> {
+    // Most records have the best key or none, and a search is several times as fast as reading the members.
+    let key = MESSAGE_KEY.find(line).map(|at| at..at + MESSAGE_KEY.needle().len());
+    match key.map(|key| json::value_of_key(line, key)) {
+        Some(Some(value @ [b'"', _, _, ..])) => return Some(value),
+        None if !BODY_KEY.as_ref()?.is_match(line) => return None,
+        _ => {}
+    }
     let mut best: Option<(usize, &[u8])> = None;
-    json::members(line, 0, &mut |key, value| {
+    json::visit_members(line, 0, |key, value| {
         if !may_be_in(&const { key_lengths(&BODY) }, key) {
             return true;
         }
@@ -437,6 +455,20 @@ pub(super) fn fields<'a>(line: &'a str, keys: &Keys) -> Parsed<'a> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn message_is_the_best_member_at_the_top() {
+        for line in [
+            r#"{"a":[1],"message": "x","msg":"y"}"#,
+            r#"{"msg":"y","message":"x"}"#,
+            r#"{"error":{"message":"y"},"msg":"x"}"#,
+            r#"{"kind":"message","log":"x"}"#,
+            r#"{"a\"message":"y","text":"x"}"#,
+            r#"{"message":"","event":"x"}"#,
+        ] {
+            assert_eq!(super::raw_message(line.as_bytes()), Some(&b"\"x\""[..]), "{line}");
+        }
+    }
+
     #[test]
     fn no_level_key_is_skipped() {
         for key in super::LEVEL {

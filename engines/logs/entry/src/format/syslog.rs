@@ -20,13 +20,13 @@ const REPEATED_FIELD: &str = "repeated";
 static SUMMARY_WORD: LazyLock<memmem::Finder<'static>> = LazyLock::new(|| memmem::Finder::new(" repeated "));
 
 /// Parses a leading `<PRI>`. Returns the priority and its end.
+#[inline]
 fn pri(b: &[u8]) -> Option<(i64, usize)> {
-    if b.first() != Some(&b'<') {
-        return None;
-    }
-    let end = memchr(b'>', &b[..b.len().min(5)])?;
-    let value: i64 = std::str::from_utf8(&b[1..end]).ok()?.parse().ok()?;
-    (value <= 191).then_some((value, end + 1))
+    let rest = b.strip_prefix(b"<")?;
+    let digits = &rest[..rest.iter().take(4).position(|c| !c.is_ascii_digit())?];
+    let value = digits.iter().fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'));
+    let is_closed = !digits.is_empty() && rest[digits.len()] == b'>';
+    (is_closed && value <= 191).then_some((value, digits.len() + 2))
 }
 
 /// Returns where the timestamp starts, and whether the line is in the format of RFC 5424.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use memchr::memchr;
+use memchr::{memchr, memchr_iter};
 
 use super::fields::{Field, FieldValue, typed};
 
@@ -99,5 +99,13 @@ pub(super) fn contains(text: &[u8], part: &str) -> bool {
 
 /// Whether the text starts with one of the alternatives in `list`, which are separated by `|`.
 pub(super) fn starts_with_any(text: &[u8], list: &str) -> bool {
-    list.split('|').any(|start| text.starts_with(start.as_bytes()))
+    let (Some(first), list) = (text.first(), list.as_bytes()) else {
+        return false;
+    };
+    // Splitting a long list costs several times as much as finding the alternatives by their first byte.
+    let mut starts = memchr_iter(*first, list).filter(|at| matches!(list[..*at], [] | [.., b'|']));
+    starts.any(|at| {
+        let mut alternative = list[at..].iter().take_while(|c| **c != b'|').enumerate();
+        alternative.all(|(index, c)| text.get(index) == Some(c))
+    })
 }

@@ -2,6 +2,9 @@
 
 use super::{at, digits, small};
 
+/// The nanoseconds that each decimal of a second stands for.
+const DECIMAL_NANOS: [u32; 9] = [100_000_000, 10_000_000, 1_000_000, 100_000, 10_000, 1000, 100, 10, 1];
+
 pub(super) struct Clock {
     /// Seconds since midnight.
     pub seconds: i64,
@@ -17,10 +20,12 @@ pub(super) fn fraction(b: &[u8], i: usize) -> (u32, usize) {
     if !matches!(at(b, i), b'.' | b',') || !at(b, i + 1).is_ascii_digit() {
         return (0, i);
     }
-    let (mut nanos, mut scale, mut end) = (0u32, 100_000_000u32, i + 1);
+    let (mut nanos, mut end) = (0, i + 1);
+    for (digit, scale) in b[end..].iter().take_while(|c| c.is_ascii_digit()).zip(DECIMAL_NANOS) {
+        nanos += u32::from(digit - b'0') * scale;
+        end += 1;
+    }
     while at(b, end).is_ascii_digit() {
-        nanos += u32::from(at(b, end) - b'0') * scale;
-        scale /= 10;
         end += 1;
     }
     // After a comma, an address or a decimal number is the next column of a table.
@@ -30,7 +35,7 @@ pub(super) fn fraction(b: &[u8], i: usize) -> (u32, usize) {
 
 /// Parses AM or PM. Returns the hours that it adds and its end.
 #[inline]
-fn meridiem(b: &[u8], i: usize) -> Option<(i64, usize)> {
+pub(super) fn meridiem(b: &[u8], i: usize) -> Option<(i64, usize)> {
     let i = match b.get(i..)? {
         [b' ', ..] => i + 1,
         // No-break spaces, which Java and JavaScript print here.

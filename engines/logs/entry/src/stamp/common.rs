@@ -1,15 +1,16 @@
 //! The timestamps of fixed layout that most lines have. The general parser gives the same results, more slowly.
 
+use super::clock::{fraction, meridiem};
 use super::date::english_month;
-use super::{DAY, Missing, NO_YEAR, Stamp, Zone, valid_days};
+use super::{DAY, Missing, NO_YEAR, Stamp, Zone, valid_days, zone};
 
 #[inline]
 fn two(tens: u8, ones: u8) -> Option<i64> {
     let (tens, ones) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
-    (tens < 10 && ones < 10).then(|| i64::from(tens * 10 + ones))
+    (tens.max(ones) < 10).then(|| i64::from(tens) * 10 + i64::from(ones))
 }
 
-#[inline]
+#[inline(always)]
 fn clock(b: &[u8]) -> Option<i64> {
     let [h1, h2, b':', m1, m2, b':', s1, s2] = *b else {
         return None;
@@ -50,7 +51,7 @@ fn syslog(b: &[u8]) -> Option<(Stamp, usize)> {
 }
 
 /// Parses `+01:00` or `+0100`, after its sign, as seconds east of UTC.
-#[inline]
+#[inline(always)]
 fn offset(sign: u8, [h1, h2, m1, m2]: [u8; 4]) -> Option<Zone> {
     let hours = two(h1, h2).filter(|hours| *hours <= 18)?;
     let minutes = two(m1, m2).filter(|minutes| *minutes < 60)?;
@@ -58,39 +59,33 @@ fn offset(sign: u8, [h1, h2, m1, m2]: [u8; 4]) -> Option<Zone> {
     Some(Zone::Offset(if sign == b'-' { -seconds } else { seconds }))
 }
 
-/// Parses `2026-03-04T15:00:00Z` or `…+01:00`, with up to nine decimals, before a quote or at the end.
+/// Parses `2026-03-04T15:00:00` or `2026-03-04 15:00:00`, with any fraction and zone.
 #[inline]
-fn rfc_3339(b: &[u8]) -> Option<(Stamp, usize)> {
+fn iso_8601(b: &[u8]) -> Option<(Stamp, usize)> {
     let (head, rest) = b.split_first_chunk::<19>()?;
-    if [head[4], head[7], head[10]] != *b"--T" {
+    let [b'-', b'-', b'T' | b' '] = [head[4], head[7], head[10]] else {
         return None;
-    }
-    let (mut nanos, mut length) = (0, 0);
-    if let [b'.', decimals @ ..] = rest {
-        for digit in decimals.iter().take(9).take_while(|c| c.is_ascii_digit()) {
-            (nanos, length) = (nanos * 10 + u32::from(digit - b'0'), length + 1);
-        }
-        nanos *= 10_u32.pow(9 - length as u32);
-        length += usize::from(length > 0);
-    }
-    let (zone, end) = match rest[length..] {
-        [b'Z', ..] => (Zone::Offset(0), length + 1),
-        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2, ..] => (offset(sign, [h1, h2, m1, m2])?, length + 6),
-        _ => return None,
     };
-    if !matches!(rest[end..], [] | [b'"', ..]) {
+    if matches!(rest, [b'0'..=b'9' | b':', ..]) {
         return None;
     }
     let year = two(head[0], head[1]).filter(|century| (19..22).contains(century))? * 100 + two(head[2], head[3])?;
     let day = valid_days(year, two(head[5], head[6])?, two(head[8], head[9])?)?;
+    let (nanos, clock_end) = fraction(b, head.len());
     let mut stamp = Stamp::utc(day * DAY + clock(&head[11..])?, nanos);
-    stamp.zone = zone;
-    Some((stamp, head.len() + end))
+    let end;
+    (stamp.zone, end) = match b[clock_end..] {
+        [b'Z'] | [b'Z', b'"' | b' ', ..] => (Zone::Offset(0), clock_end + 1),
+        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2, b'"', ..] => (offset(sign, [h1, h2, m1, m2])?, clock_end + 6),
+        _ if meridiem(b, clock_end).is_some() => return None,
+        _ => zone::parse(b, clock_end, stamp.secs),
+    };
+    Some((stamp, end))
 }
 
 #[inline]
 pub(super) fn parse(b: &[u8]) -> Option<(Stamp, usize)> {
-    rfc_3339(b).or_else(|| access_log(b)).or_else(|| syslog(b))
+    iso_8601(b).or_else(|| access_log(b)).or_else(|| syslog(b))
 }
 
 #[cfg(test)]
@@ -100,9 +95,21 @@ mod tests {
     proptest! {
         #[test]
         fn the_general_parser_agrees(
-            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] |[12][019]2[46]-[01][023]-[0-3][019]T[0-2][04]:00:[056]0(\.[019]{0,10})?(Z|[-+][01][089]:[036]0)\x22?"
+            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] "
         ) {
             if let Some(found) = super::parse(text.as_bytes()) {
+                prop_assert_eq!(Some(found), super::super::date_first(text.as_bytes()));
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(5000))]
+        #[test]
+        fn the_general_parser_agrees_on_iso_8601(
+            text in r"(20|19|11)2[46]-(0[023]|12)-[0-3][019][T ][0-2][04]:00:[056]0([.,:]?[019]{0,11})?( ?(Z|PM|am|CET|INFO|[-+][01][089]:?[036]0))?(\x22| | UTC|\.1|x)?"
+        ) {
+            if let Some(found) = super::iso_8601(text.as_bytes()) {
                 prop_assert_eq!(Some(found), super::super::date_first(text.as_bytes()));
             }
         }

@@ -107,9 +107,6 @@ const MONTHS: [&[&str]; 12] = [
     &["november", "novembre", "noviembre", "novembro"],
     &["december", "dezember", "décembre", "diciembre", "dicembre", "dezembro"],
 ];
-const ENGLISH_MONTHS: [&[u8; 3]; 12] = [
-    b"jan", b"feb", b"mar", b"apr", b"may", b"jun", b"jul", b"aug", b"sep", b"oct", b"nov", b"dec",
-];
 const WEEKDAYS: [&str; 7] = [
     "monday",
     "tuesday",
@@ -224,13 +221,24 @@ fn month_name(b: &[u8], i: usize) -> Option<(i64, usize)> {
 }
 
 /// Returns the month, from 1, that an English abbreviation names.
-#[inline]
+#[inline(always)]
 pub(super) fn english_month(name: &[u8]) -> Option<i64> {
     let [a, b, c] = name else { return None };
-    let index = ENGLISH_MONTHS
-        .iter()
-        .position(|month| **month == [a | 0x20, b | 0x20, c | 0x20])?;
-    Some(index as i64 + 1)
+    Some(match &[a | 0x20, b | 0x20, c | 0x20] {
+        b"jan" => 1,
+        b"feb" => 2,
+        b"mar" => 3,
+        b"apr" => 4,
+        b"may" => 5,
+        b"jun" => 6,
+        b"jul" => 7,
+        b"aug" => 8,
+        b"sep" => 9,
+        b"oct" => 10,
+        b"nov" => 11,
+        b"dec" => 12,
+        _ => return None,
+    })
 }
 
 /// Parses a day of the month, with a suffix as in `4th`.

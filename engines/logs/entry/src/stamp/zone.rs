@@ -109,7 +109,7 @@ fn letters(b: &[u8], i: usize) -> Option<(Zone, usize)> {
         b"UTC" | b"GMT" => {
             Some(offset(b, end).map_or((Zone::Offset(0), end), |(seconds, end, _)| (Zone::Offset(seconds), end)))
         }
-        name if WORDS.contains(&name) && !ends_field(&rest[count..]) => None,
+        name @ [_, _, b'T'] if WORDS.contains(&name) && !ends_field(&rest[count..]) => None,
         name @ ([_, _, b'T' | b'K' | b'Z' | b'B'] | [_, _, _, b'T' | b'Z']) => {
             Some((Zone::Abbreviated(Abbreviation::find(name)?), end))
         }

@@ -103,6 +103,16 @@ fn assert_levels(wrap: impl Fn(&str) -> String) {
 }
 
 #[test]
+fn filter_on_the_level_reads_other_terms_and_unknown_levels_for_each_entry() {
+    let log = Log::new(
+        "level=error order=1\nlevel=error order=2\nlevel=info order=3\nlevel=audit order=4\nlevel=access order=5\n",
+    );
+    for (filter, count) in [("level:>=error", 2), ("level:error order:2", 1), ("level:/audit/", 1)] {
+        assert_eq!(log.query(filter).count_entries().unwrap(), count, "{filter}");
+    }
+}
+
+#[test]
 fn bare() {
     assert_levels(str::to_owned);
 }
