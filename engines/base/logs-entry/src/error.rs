@@ -1,6 +1,4 @@
 //! The error type of this crate and of the viewer.
-//!
-//! It is one type, because the viewer has released [`crate::Format::user`] and others with its own error.
 
 use std::path::PathBuf;
 

@@ -56,6 +56,7 @@ impl NetlinkSocket {
     }
 
     /// Sends a request, and visits each payload of the response. Only `NLM_F_DUMP` or `NLM_F_ACK` gives that an end.
+    #[inline]
     pub fn request(
         &mut self,
         kind: u16,
@@ -108,21 +109,25 @@ impl NetlinkSocket {
 }
 
 /// Reads a field of a payload.
+#[inline]
 pub fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
     bytes.get(offset..)?.first_chunk().copied()
 }
 
 /// Reads a field in host byte order.
+#[inline]
 pub fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
     bytes_at(bytes, offset).map(u16::from_ne_bytes)
 }
 
 /// Reads a field in host byte order.
+#[inline]
 pub fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
     bytes_at(bytes, offset).map(u32::from_ne_bytes)
 }
 
 /// Finds an attribute among those that start at `offset`.
+#[inline]
 pub fn attribute(bytes: &[u8], mut offset: usize, wanted: u16) -> Option<&[u8]> {
     loop {
         let length = usize::from(u16_at(bytes, offset)?);

@@ -21,31 +21,34 @@ pub(super) fn cells(line: &[u8], delimiter: u8, width: usize) -> Cells {
     }
     let is_closed = row.len() + 1 >= width && line[start..].ends_with(b"\"");
     row.push(cell(start..line.len() - usize::from(is_closed), !is_closed));
-    join_parts(line, row, width)
+    if row.len() <= width {
+        return row;
+    }
+    // A stray quote, as in `5" disk`, may precede the cell that was split, so JSON is tried first.
+    let joined = join_parts(line, &row, width, |text| memchr2(b'{', b'[', text).is_some());
+    if joined.len() == width {
+        joined
+    } else {
+        join_parts(line, &row, width, |_| true)
+    }
 }
 
-/// Joins the excess cells into which a text such as a JSON object was split. Its first part has an odd number of quotes.
-fn join_parts(line: &[u8], row: Cells, width: usize) -> Cells {
+/// Joins the excess cells into which a text such as a JSON object was split. Its first part has an odd number of quotes,
+/// and satisfies `may_start`.
+fn join_parts(line: &[u8], row: &[Cell], width: usize, may_start: fn(&[u8]) -> bool) -> Cells {
     let (mut excess, mut is_in_text) = (row.len().saturating_sub(width), false);
-    let has_odd_quotes = |part: &Cell| memchr_iter(b'"', &line[part.span.clone()]).count() % 2 == 1;
-    // A stray quote, as in `5" disk`, may precede the cell that was split.
-    let opens_json = |part: &Cell| has_odd_quotes(part) && memchr2(b'{', b'[', &line[part.span.clone()]).is_some();
-    let has_json = row.iter().any(opens_json);
     let mut joined = Cells::new();
     for part in row {
-        let toggles_text = if has_json && !is_in_text {
-            opens_json(&part)
-        } else {
-            has_odd_quotes(&part)
-        };
+        let text = &line[part.span.clone()];
         match joined.last_mut() {
             Some(cell) if is_in_text && excess > 0 => {
                 (cell.span.end, cell.is_open) = (part.span.end, part.is_open);
                 excess -= 1;
             }
-            _ => joined.push(part),
+            _ => joined.push(part.clone()),
         }
-        is_in_text ^= toggles_text;
+        let has_odd_quotes = memchr_iter(b'"', text).count() % 2 == 1;
+        is_in_text ^= has_odd_quotes && (is_in_text || may_start(text));
     }
     joined
 }

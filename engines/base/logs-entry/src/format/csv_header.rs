@@ -142,6 +142,13 @@ impl Sample {
         self.values(column).filter(|text| test(text)).count() * 2 > self.values(column).count()
     }
 
+    /// Returns whether a column's numbers run from 0 for debug to 4. On syslog's scale, most rows would be emergencies.
+    fn has_ascending_levels(&self, column: usize) -> bool {
+        let number = |text: &str| text.trim_matches('"').parse::<u32>().ok();
+        let mut numbers = self.values(column).filter_map(number);
+        self.is_mostly(column, |text| number(text) == Some(0)) && numbers.all(|level| level <= 4)
+    }
+
     /// Returns the columns that have one of these names.
     fn named(&self, names: &'static str) -> impl Iterator<Item = usize> {
         names
@@ -194,12 +201,8 @@ impl Sample {
             .or(columns.level)
             .or_else(|| levels.into_iter().find(has_words));
         columns.fallback_levels = self.ranked(|column| ranking::level_name(&self.header[column]));
-        // On syslog's scale, most rows would be emergencies.
-        let is_mostly_zero = |column: usize| self.is_mostly(column, |text| text.trim_matches('"') == "0");
-        columns.level_scale = columns
-            .level
-            .is_some_and(is_mostly_zero)
-            .then_some(LevelScale::Ascending);
+        let ascending = columns.level.filter(|column| self.has_ascending_levels(*column));
+        columns.level_scale = ascending.map(|_| LevelScale::Ascending);
         columns.has_wrapped_lines = true;
         // CloudWatch Logs Insights exports UTC without saying so.
         let is_insights = self

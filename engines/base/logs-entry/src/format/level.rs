@@ -148,13 +148,15 @@ pub(crate) fn python(value: i64) -> Level {
     (value / 10).clamp(0, 5) as Level
 }
 
-/// Returns the level of a Windows event. 0 is `LogAlways`, which audits have, and numbers above 5 are a provider's own.
+/// Returns the level of a Windows event. 0 is `LogAlways`, which audits have, and 6 to 19 are a provider's own.
+/// Larger numbers are Monolog's or pino's, whose tables may have the same columns.
 pub(crate) fn windows(value: i64) -> Level {
     match value {
         1 => FATAL,
         2 => ERROR,
         3 => WARN,
         5 => DEBUG,
+        20.. => number(value),
         _ => INFO,
     }
 }

@@ -91,10 +91,12 @@ fn after_pairs(line: &[u8]) -> Option<StampMatch> {
         start += length;
     }
     let found = (start > 0).then(|| at_word(line, 0, start))??;
-    // A date in a message may precede the word `error`, but hardly a word of its own in brackets.
-    let words = line[found.end..].split(|c| matches!(c, b' ' | b']'));
-    let mut bracketed = words.filter_map(|word| word.strip_prefix(b"["));
-    let has_level = bracketed.any(|word| level::word(word).is_some());
+    // A date in a message may precede the word `error`, but hardly one in brackets. `job[error]` is a subscript.
+    let rest = &line[found.end..];
+    let is_subscript = |at: usize| rest[..at].last().is_some_and(u8::is_ascii_alphanumeric);
+    let brackets = memchr::memchr_iter(b'[', rest).filter(|at| !is_subscript(*at));
+    let mut texts = brackets.filter_map(|at| rest[at + 1..].split(|c| *c == b']').next());
+    let has_level = texts.any(|text| level::word(text).is_some());
     (!found.stamp.is_weak && has_level).then_some(found)
 }
 

@@ -73,6 +73,19 @@ fn table_whose_levels_are_mostly_zero_is_not_read_as_syslog() {
     };
     assert_eq!(levels([0, 0, 3]), ["debug", "debug", "error"]);
     assert_eq!(levels([6, 0, 4]), ["info", "fatal", "warn"]);
+    assert_eq!(levels([0, 0, 7]), ["fatal", "fatal", "debug"]);
+}
+
+#[test]
+fn numeric_levels_are_read_on_the_scale_of_their_writer() {
+    for (columns, numbers, expected) in [
+        ("channel,event_id", [400, 200, 500], ["error", "info", "fatal"]),
+        ("Id,ProviderName", [0, 4, 2], ["info", "info", "error"]),
+    ] {
+        let rows = numbers.map(|level| format!("2027-01-02T10:00:00Z,{level},7,7,paid\n"));
+        let log = Log::new(format!("time,level,{columns},message\n{}", rows.concat()));
+        assert_eq!(log.levels(), expected, "{columns}");
+    }
 }
 
 #[test]

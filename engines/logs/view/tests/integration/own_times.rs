@@ -102,7 +102,11 @@ fn pairs_may_precede_the_header() {
     assert_eq!(log.times()[2], "2027-01-02T10:00:03Z");
     assert_eq!(log.lines("tries:3").len(), 1);
     let headers = "2027-01-02T10:00:01Z INFO found\n".repeat(50);
-    for rest in ["error from last time", "retry of job[error]"] {
+    for rest in [
+        "error from last time",
+        "retry of job[error]",
+        "retry [error from last time]",
+    ] {
         let log = Log::new(format!("{headers}id=7 2020-05-05T10:00:00Z {rest}\n"));
         assert!(log.times().iter().all(|time| time.starts_with("2027")), "{rest}");
     }

@@ -196,13 +196,15 @@ fn only_the_cell_with_an_open_quote_takes_the_excess() {
 }
 
 #[test]
-fn a_stray_quote_does_not_take_the_cells_before_json() {
-    let row = r#""2027-01-02T10:00:00Z","disk 5" full","error","{"e":"f","g":"h"}""#;
-    let log = Log::new(format!(
-        "\"time\",\"message\",\"level\",\"reply\"\n{}",
-        format!("{row}\n").repeat(3)
-    ));
-    assert_eq!(log.sql("select distinct level, body from log"), ["error|disk 5\" full"]);
+fn quotes_in_a_message_do_not_take_the_cells_before_json() {
+    for message in [r#"disk 5" full"#, r#"picked "a","b" today"#] {
+        let row = format!(r#""2027-01-02T10:00:00Z","{message}","error","{{"e":"f","g":"h"}}""#) + "\n";
+        let log = Log::new("\"time\",\"message\",\"level\",\"reply\"\n".to_owned() + &row.repeat(3));
+        assert_eq!(
+            log.sql("select distinct level, body from log"),
+            [format!("error|{message}")]
+        );
+    }
 }
 
 #[test]
