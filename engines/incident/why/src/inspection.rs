@@ -158,6 +158,9 @@ pub(crate) fn report(investigation: &Investigation, service: &Service, suspect: 
 
 #[cfg(test)]
 pub(crate) mod testing {
+    use std::time::Duration;
+
+    use qd_core::Timestamp;
     use qd_diagnosis::{Entity, EntityKind, text};
     use qd_host_model::Process;
 
