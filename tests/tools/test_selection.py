@@ -71,7 +71,8 @@ class Reach(InRepository):
 
     def test_the_shell_and_the_build_select_all(self):
         for path in ("app/qd/src/main.rs", "app/cli/src/lib.rs", "engines/base/os/src/lib.rs", "assets/layouts/default.kdl",
-                     "themes/nord.toml", "Cargo.lock", "Cargo.toml", ".cargo/config.toml", "engines/pipeline/zones/Cargo.toml", "tests/run"):
+                     "themes/nord.toml", "Cargo.lock", "Cargo.toml", ".cargo/config.toml",
+                     "engines/pipeline/zones/Cargo.toml", "tests/run"):
             self.assertEqual(self.reached(path), ALL, path)
 
     def test_an_unknown_file_selects_everything(self):
