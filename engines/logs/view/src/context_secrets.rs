@@ -132,7 +132,7 @@ impl View {
     /// That is the whole text if the lines around it are needed and cannot be read.
     pub fn context_secrets(&self, row: &Row) -> Vec<Span> {
         let mut found = Vec::from_iter(secret_fields(row.format.as_ref(), &row.bytes));
-        if let Ok(source) = self.shared().source(row.pos.source)
+        if let Ok(source) = self.shared().sources.get(row.pos.source)
             && let Kind::File(store) = &source.kind
             && let store = store.load_full()
             && store.redactor.is_none()
@@ -155,7 +155,7 @@ impl View {
 
     /// Returns whether the header of any source names a secret column.
     pub fn has_secret_columns(&self) -> bool {
-        self.shared().sources().iter().any(|source| match &source.kind {
+        self.shared().sources.all().iter().any(|source| match &source.kind {
             Kind::File(store) => store.load().secret_context.table.load().is_some(),
             Kind::Live(_) => false,
         })

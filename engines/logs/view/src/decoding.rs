@@ -235,7 +235,7 @@ impl View {
     /// other characters than ASCII, which may be among the bytes that did not decode.
     pub fn undecoded_matches<'a>(&self, mut terms: impl Iterator<Item = &'a String>) -> Option<String> {
         terms.find(|term| !term.is_ascii())?;
-        let sources = self.shared().sources();
+        let sources = self.shared().sources.all();
         let has_stray_bytes = |source: &&Arc<Source>| source.decoding_fault().is_some_and(|fault| !fault.is_omission());
         Some(format!(
             "{}: nothing matched, but the bytes that did not decode might: set the encoding (--encoding)",

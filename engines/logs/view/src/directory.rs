@@ -195,13 +195,16 @@ impl Directory {
             return Err(first_error.unwrap_or_else(|| Error::EmptyDirectory(path.to_owned())));
         }
         if !view.is_for_queries {
-            let mut directories = view.directories.lock();
+            let mut directories = view.polling.lock_directories();
             directories.push(Directory::new(path.to_owned(), &listing));
             if has_postponed {
                 view.set_closed_archives(true);
             }
         }
-        listing.skipped.into_iter().for_each(|text| view.report_skipped(text));
+        listing
+            .skipped
+            .into_iter()
+            .for_each(|text| view.publisher.report_skipped(text));
         view.sources_added();
         Ok(ids)
     }
@@ -262,7 +265,7 @@ impl Directory {
         };
         self.next_listing = Instant::now() + now.elapsed() * LISTING_PAUSE_FACTOR;
         if let Some(text) = listing.overflow().filter(|_| !self.has_overflowed) {
-            view.report_skipped(text.clone());
+            view.publisher.report_skipped(text.clone());
             self.has_overflowed = true;
         }
         // A later file may get both the name and the inode of a deleted one.
@@ -273,7 +276,7 @@ impl Directory {
         // A second change within the timestamp resolution would be missed, so a recent change is listed again.
         let settled = changed.elapsed().is_ok_and(|age| age.as_millis() > 100);
         self.changed = (settled && !listing.has_hung_entry).then_some(changed);
-        let sources = view.sources();
+        let sources = view.sources.all();
         let current = sources
             .iter()
             .filter(|source| !source.is_replaced.load(Ordering::Relaxed));
@@ -300,7 +303,7 @@ impl Directory {
             let inserted = if is_archive && archives == NewArchives::Rotated {
                 view.insert_copy(
                     &path,
-                    view.take_released(&path),
+                    view.polling.take_released(&view.read_head(&path)),
                     None,
                     Rank::from_name(&path.to_string_lossy()),
                 )
@@ -308,9 +311,29 @@ impl Directory {
                 view.insert_path(&path, path.display().to_string())
             };
             if let Err(error) = inserted {
-                view.report_skipped(skipped(&path, &error));
+                view.publisher.report_skipped(skipped(&path, &error));
             }
         }
+    }
+}
+
+impl Shared {
+    /// Opens new files in the watched directories, and returns whether there were any.
+    pub(crate) fn poll_directories(self: &Arc<Self>) -> bool {
+        let next_id = self.sources.next_id();
+        let mut directories = self.polling.lock_directories();
+        let opens_archives = self.has_closed_archives() && !self.is_tail_only();
+        for directory in directories.iter_mut() {
+            if opens_archives {
+                directory.open_archives(self);
+            } else {
+                directory.poll(self);
+            }
+        }
+        if opens_archives {
+            self.set_closed_archives(false);
+        }
+        opens_archives || self.sources.next_id() != next_id
     }
 }
 

@@ -19,15 +19,15 @@ impl View {
     /// Returns the current numbers of entries, without reading the logs.
     pub fn entry_counts(&self) -> EntryCounts {
         let (shared, mut counts) = (self.shared(), EntryCounts::default());
-        if let Some(preview) = shared.preview() {
+        if let Some(preview) = shared.filters.preview() {
             counts.preview_matched = preview.matcher.masks.matched_entries();
             counts.preview_passing = preview.set.masks.matched_entries();
         }
-        for source in shared.sources().iter() {
+        for source in shared.sources.all().iter() {
             let index = source.index();
             counts.total += index.chunks.iter().flatten().map(|chunk| chunk.entries).sum::<u64>();
         }
-        let set = shared.set();
+        let set = shared.filters.set();
         counts.passing = if set.open() {
             counts.total
         } else {
@@ -38,7 +38,7 @@ impl View {
 
     /// Returns the number of entries that a filter has matched so far, whatever the other filters.
     pub fn matched_entries(&self, filter: u32) -> Option<u64> {
-        let set = self.shared().set();
+        let set = self.shared().filters.set();
         let found = set.matchers().find(|matcher| matcher.id == filter)?;
         Some(found.masks.matched_entries())
     }

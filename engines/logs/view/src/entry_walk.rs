@@ -132,7 +132,7 @@ impl<'v> EntryWalk<'v> {
             position: stream.pos().map_or((0, 0), |last| (last.block, last.line as usize + 1)),
             offset: stream.index.len,
         }));
-        let (filters, mut context_left) = (self.view.set(), before);
+        let (filters, mut context_left) = (self.view.filters.set(), before);
         while let Some(n) = self.walk.best(false) {
             let (rows, source) = (self.read_backward(n)?, &self.walk.streams[n].source);
             let Some(rows) = rows else {

@@ -224,7 +224,7 @@ fn filter_counters(filter: &FilterEntry, now: &TimeContext) -> Vec<Counter> {
 }
 
 fn count(view: &Shared, now: &TimeContext, cancelled: &dyn Fn() -> bool) -> Result<TermCounts> {
-    let set = view.set();
+    let set = view.filters.set();
     let level = set.level.iter().map(|(least, matcher)| {
         let (condition, text) = (
             Condition::Whole(Arc::clone(matcher)),
@@ -236,7 +236,7 @@ fn count(view: &Shared, now: &TimeContext, cancelled: &dyn Fn() -> bool) -> Resu
     let terms = enabled.flat_map(|filter| filter_counters(filter, now));
     let mut counters = Vec::from_iter(level.chain(terms).take(MAX_TERMS));
 
-    let segments = Vec::from_iter(view.sources().iter().map(Segment::new));
+    let segments = Vec::from_iter(view.sources.all().iter().map(Segment::new));
     let length = |segment: &Segment| segment.blocks.end - segment.blocks.start;
     let total: u64 = segments.iter().map(length).sum();
     let mut counts = TermCounts::default();

@@ -72,7 +72,7 @@ impl View {
                 if cancelled() {
                     return Err(Error::Cancelled);
                 }
-                let source = shared.source(pos.source)?.name.clone();
+                let source = shared.sources.get(pos.source)?.name.clone();
                 if format == ExportFormat::Raw {
                     let screen = view.rows(Anchor::At(pos), 0, 1)?;
                     if let Some(row) = screen.rows.first().filter(|row| row.pos == pos) {

@@ -11,7 +11,7 @@ const MAX_SAMPLE_BLOCKS: u64 = 16;
 impl View {
     /// Returns the extractors in the order in which they are applied.
     pub fn extractors(&self) -> Vec<Extractor> {
-        self.shared().extractors.lock().clone()
+        self.shared().settings.extractors()
     }
 
     /// Replaces the extractors of all files and streams, including later ones. Filters are evaluated again.
@@ -19,8 +19,8 @@ impl View {
         let shared = self.shared();
         let sources = {
             let _edit = shared.edit.lock();
-            shared.extractors.lock().clone_from(&extractors);
-            shared.sources()
+            shared.settings.set_extractors(&extractors);
+            shared.sources.all()
         };
         // A source stays locked while its file hangs, and changes of the filters must not wait for that.
         for source in sources.iter() {
@@ -28,13 +28,13 @@ impl View {
                 shared.refilter(source.id);
             }
         }
-        shared.wake_workers();
+        shared.scheduler.wake_workers();
         shared.changed();
     }
 
     /// Returns a warning for each extractor that matches neither an entry that was parsed so far, nor a sample of 1 MiB.
     pub fn extractor_warnings(&self) -> Vec<String> {
-        let (extractors, sources) = (self.extractors(), self.shared().sources());
+        let (extractors, sources) = (self.extractors(), self.shared().sources.all());
         let unmatched = || extractors.iter().filter(|extractor| !has_matched(extractor));
         let total: u64 = sources.iter().map(|source| source.index().blocks).sum();
         let blocks = sources.iter().flat_map(|source| {

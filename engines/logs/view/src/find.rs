@@ -187,7 +187,7 @@ impl View {
         });
         let (theirs, view) = (Arc::clone(&slot), Arc::clone(self.shared()));
         let work = move || {
-            let cancelled = || theirs.cancelled.load(Ordering::Relaxed) || view.stopped();
+            let cancelled = || theirs.cancelled.load(Ordering::Relaxed) || view.scheduler.is_stopped();
             view.finish_opening();
             let result = run(&view, &cancelled);
             *theirs.result.lock() = Some(result);
@@ -209,15 +209,10 @@ impl View {
         let shared = self.shared();
         let matcher = pattern.map(|pattern| {
             self.index_all();
-            let mut next = shared.edit.lock();
-            *next += 1;
+            let mut edit = shared.edit.lock();
+            let id = edit.allocate_filter_id();
             let text = pattern.text().to_owned();
-            Arc::new(Matcher::predicate(
-                *next - 1,
-                text,
-                Arc::new(pattern),
-                (i64::MIN, i64::MAX),
-            ))
+            Arc::new(Matcher::predicate(id, text, Arc::new(pattern), (i64::MIN, i64::MAX)))
         });
         shared.set_search(matcher);
     }
@@ -227,7 +222,7 @@ impl View {
         let matcher = match target {
             Target::Level(least) => Arc::new(Matcher::new(0, String::new(), Condition::Level(least as u8))),
             Target::Fits(predicate) => Arc::new(Matcher::predicate(0, String::new(), predicate, (i64::MIN, i64::MAX))),
-            Target::Hit => self.shared().search_matcher().ok_or(Error::NoSuch("search"))?,
+            Target::Hit => self.shared().filters.search().ok_or(Error::NoSuch("search"))?,
         };
         let view = self.downgrade();
         self.job(move |shared, cancelled| {

@@ -76,7 +76,7 @@ impl View {
 
 fn span(view: &Shared) -> Option<(i64, i64)> {
     let mut span: Option<(i64, i64)> = None;
-    for source in view.sources().iter() {
+    for source in view.sources.all().iter() {
         let clock = source.offset();
         for block in source
             .index()
@@ -112,8 +112,8 @@ fn build(
         buckets: vec![[0; LEVELS]; buckets],
         exact,
     };
-    let (set, all) = (view.set(), Budget::new(u32::MAX));
-    for source in view.sources().iter() {
+    let (set, all) = (view.filters.set(), Budget::new(u32::MAX));
+    for source in view.sources.all().iter() {
         let index = Arc::clone(&source.index());
         let clock = source.offset();
         for number in index.first_block..index.blocks {

@@ -29,7 +29,7 @@ impl Shared {
         let Some(mount) = must_not_block().then(|| source.mount()).flatten() else {
             return source.load(index, block);
         };
-        let (shared, index) = (self.source(source.id)?, index.clone());
+        let (shared, index) = (self.sources.get(source.id)?, index.clone());
         let loaded = qd_os::blocking::run(mount.point(), move || Ok(shared.load(&index, block)));
         loaded.map_err(|error| Error::Io {
             path: source.path().unwrap_or_default(),
@@ -53,20 +53,10 @@ impl Shared {
 
     fn check_mount(&self, mount: RemoteMount) -> io::Result<()> {
         let result = mount.check();
-        if result.is_err() && !self.hung_mounts.lock().contains(&mount) {
-            self.hung_mounts.lock().push(mount);
+        if result.is_err() && self.polling.add_hung_mount(mount) {
             self.changed();
         }
         result
-    }
-
-    /// Forgets the mounts that respond again, and returns whether there were any.
-    pub(crate) fn poll_hung_mounts(&self) -> bool {
-        // A check may wait, so the list is not locked meanwhile.
-        let mut recovered = self.hung_mounts.lock().clone();
-        recovered.retain(|mount| mount.check().is_ok());
-        self.hung_mounts.lock().retain(|mount| !recovered.contains(mount));
-        !recovered.is_empty()
     }
 }
 
@@ -74,7 +64,6 @@ impl View {
     /// Returns the mount points that do not respond, and whose logs are therefore missing or not followed. A change
     /// publishes a snapshot.
     pub fn hung_mounts(&self) -> Vec<PathBuf> {
-        let mounts = self.shared().hung_mounts.lock();
-        mounts.iter().map(|mount| mount.point().to_owned()).collect()
+        self.shared().polling.hung_mount_points()
     }
 }

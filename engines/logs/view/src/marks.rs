@@ -162,7 +162,7 @@ impl Marks {
 impl View {
     /// Returns a line's mark key, or `None` for live sources and streams, which have no persistent file.
     pub fn mark_key(&self, pos: Pos) -> Result<Option<MarkKey>> {
-        let source = self.shared().source(pos.source)?;
+        let source = self.shared().sources.get(pos.source)?;
         let FileId { device, inode } = source.identity();
         if inode == 0 || matches!(source.kind, Kind::Live(_)) {
             return Ok(None);
@@ -182,7 +182,8 @@ impl View {
             device: key.device,
             inode: key.inode,
         };
-        let Some(source) = self.shared().sources().iter().find(|s| s.identity() == own).cloned() else {
+        let shared = self.shared();
+        let Some(source) = shared.sources.all().iter().find(|s| s.identity() == own).cloned() else {
             return Ok(None);
         };
         let index = source.index();

@@ -157,13 +157,18 @@ pub fn group_text(value: TypedValue<'_>) -> std::borrow::Cow<'_, str> {
 
 impl View {
     pub(crate) fn source_names(&self) -> HashMap<u32, String> {
-        self.shared().sources().iter().map(|s| (s.id, s.name.clone())).collect()
+        self.shared()
+            .sources
+            .all()
+            .iter()
+            .map(|s| (s.id, s.name.clone()))
+            .collect()
     }
 
     /// Returns the message for a field in which no filtered entry has a value, with similar names from the first entries.
     pub fn describe_missing_field(&self, name: &str) -> String {
         let mut schema = crate::schema();
-        for source in self.shared().sources().iter().take(MAX_SAMPLED_SOURCES) {
+        for source in self.shared().sources.all().iter().take(MAX_SAMPLED_SOURCES) {
             let mut left = MAX_SAMPLED_ENTRIES;
             // The query has reported any error.
             let _ = Segment::new(source).run(&FilterSet::default(), &mut |block| {
@@ -194,7 +199,7 @@ impl View {
     pub fn count_entries_in(&self, name: &str, text: Vec<u8>) -> Result<u64> {
         let shared = self.shared();
         let trial = View::for_queries(shared.options.clone())?;
-        if let Some(redactor) = shared.redactor.get() {
+        if let Some(redactor) = shared.settings.redactor() {
             trial.redact_with(redactor.clone());
         }
         trial.set_extractors(self.extractors());

@@ -24,7 +24,7 @@ impl View {
     /// Redacts the files and streams that are added from now on, before their lines are parsed or filtered.
     /// Only the first call has an effect. The records of live sources are not redacted.
     pub fn redact_with(&self, redactor: Redactor) {
-        self.shared().redactor.get_or_init(|| redactor.with_known_values());
+        self.shared().settings.init_redactor(|| redactor.with_known_values());
     }
 }
 

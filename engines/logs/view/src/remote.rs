@@ -43,7 +43,7 @@ pub struct TailPosition {
 impl View {
     /// Returns the positions of this view's tail in plain files and their rotated copies.
     pub fn tail_positions(&self, tail: &Tail) -> Vec<TailPosition> {
-        let sources = self.shared().sources();
+        let sources = self.shared().sources.all();
         let files = sources
             .iter()
             .filter(|source| source.is_in_place() || source.copied.is_some());

@@ -115,12 +115,12 @@ impl Read for SortedEntries {
 
 impl Shared {
     /// Starts to put a source in order, if all of it has arrived and it needs that. Returns whether it did.
-    /// The caller holds `polling`.
+    /// The caller holds the poll lock.
     pub(crate) fn put_in_order(self: &Arc<Self>, source: &Source) -> bool {
         let Kind::File(store) = &source.kind else { return false };
         let store = store.load();
         // Entries that have been shown or printed as they arrived must not move.
-        let is_shown_on_arrival = store.is_stream() || store.is_pipe() && self.sources().len() == 1;
+        let is_shown_on_arrival = store.is_stream() || store.is_pipe() && self.sources.all().len() == 1;
         (self.is_for_queries || !is_shown_on_arrival) && self.sort_entries(source)
     }
 
@@ -174,11 +174,12 @@ impl View {
             let is_stream = matches!(&source.kind, Kind::File(store) if store.load().is_stream());
             is_stream && !shared.is_for_queries || !source.index().is_unpacking
         };
-        let wait = || self.wait_for(cancelled, |_| shared.sources().iter().all(is_ready));
+        let wait = || self.wait_for(cancelled, |_| shared.sources.all().iter().all(is_ready));
         wait()?;
         let polling = shared.polling.lock();
         let count = shared
-            .sources()
+            .sources
+            .all()
             .iter()
             .filter(|source| shared.put_in_order(source))
             .count();
@@ -194,7 +195,7 @@ impl View {
     pub(crate) fn put_ended_streams_in_order(&self) -> Result<()> {
         let shared = self.shared();
         let polling = shared.polling.lock();
-        let mut sorted = Vec::clone(&shared.sources());
+        let mut sorted = Vec::clone(&shared.sources.all());
         sorted.retain(|source| shared.sort_entries(source));
         drop(polling);
         shared.sources_added();

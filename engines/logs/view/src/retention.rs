@@ -23,7 +23,7 @@ impl Shared {
         }
         let limit = self.options.spill_limit;
         let mut retained = limit.saturating_sub(crate::store::backlog_limit(limit) + 3 * CHUNK);
-        retained = retained.min(self.stream_retention.load(Ordering::Relaxed));
+        retained = retained.min(self.settings.stream_retention());
         if source.name == "journal://" {
             retained = retained.min(MAX_JOURNAL_BYTES);
         }
@@ -39,7 +39,7 @@ impl Shared {
         source.is_replaced.load(Ordering::Relaxed)
             || source
                 .path()
-                .is_some_and(|path| self.directories.lock().iter().any(|it| it.contains(&path)))
+                .is_some_and(|path| self.polling.is_in_watched_directory(&path))
     }
 }
 
@@ -47,7 +47,7 @@ impl View {
     /// Keeps only about the last `bytes` of each program and pipe, and at least 4 MiB. The default is a little below the
     /// spill limit. [`crate::SourceState::dropped`] counts the older lines.
     pub fn set_stream_retention(&self, bytes: u64) {
-        self.shared().stream_retention.store(bytes, Ordering::Relaxed);
+        self.shared().settings.set_stream_retention(bytes);
     }
 
     /// Closes the deleted files, and the archives that rotation has added, which have not grown for `timeout`. One
@@ -55,7 +55,7 @@ impl View {
     pub fn close_obsolete(&self, timeout: Duration) {
         let shared = self.shared();
         let _polling = shared.polling.lock();
-        for source in shared.sources().iter().filter(|source| source.is_expired(timeout)) {
+        for source in shared.sources.all().iter().filter(|source| source.is_expired(timeout)) {
             shared.close(source);
         }
         shared.changed();

@@ -1,6 +1,10 @@
 //! Opens the rotated files of a log when a query's range, its tail or a user reaches them.
 //!
 //! A closed file is judged by its modification time alone, since an archive's end is known only after unpacking.
+//!
+//! Threads: callers list and request the files. Callers and the follow thread open them, under the poll lock.
+//!
+//! Locks: no other lock is taken under that of [`RotatedFiles`], and it is never held while a file is used.
 
 use std::collections::HashSet;
 use std::io;
@@ -10,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use qd_core::{TimeContext, TimeSpec, Timestamp};
 use qd_logs_entry::internal::{Missing, NONE, SECOND};
 use qd_logs_entry::{Error, Result};
@@ -129,9 +134,14 @@ impl ClosedFile {
     }
 }
 
-/// The rotated files of a view. Its lock is never held while a file is used.
+/// The rotated files of a view.
 #[derive(Default)]
 pub(crate) struct RotatedFiles {
+    state: Mutex<RotationState>,
+}
+
+#[derive(Default)]
+struct RotationState {
     /// The newest first.
     closed: Vec<ClosedFile>,
     /// The source IDs of the others, with their logs.
@@ -142,6 +152,23 @@ pub(crate) struct RotatedFiles {
     listed_at: Option<TimeContext>,
     /// Whether a pane's view is to open them in the background.
     is_requested: bool,
+}
+
+impl RotatedFiles {
+    pub(crate) fn are_requested(&self) -> bool {
+        self.state.lock().is_requested
+    }
+
+    /// Returns the closed files that may have entries from `start` on, the newest first.
+    fn closed_since(&self, start: i64) -> Vec<ClosedFile> {
+        let state = self.state.lock();
+        Vec::from_iter(state.closed.iter().filter(|file| file.end() >= start).cloned())
+    }
+
+    /// Returns the latest time that an entry in a closed file can have.
+    fn closed_end(&self) -> Option<i64> {
+        self.state.lock().closed.iter().map(ClosedFile::end).max()
+    }
 }
 
 /// Returns whether all lines of `copy` are at the start of `original`, as during `copytruncate` or compression.
@@ -172,10 +199,10 @@ fn is_copy_of(copy: &Source, original: &Source) -> bool {
 impl Shared {
     /// Returns the time before which no entry passes the filters.
     fn filter_start(&self) -> i64 {
-        let Some(now) = self.rotated_files.lock().listed_at.clone() else {
+        let Some(now) = self.rotated_files.state.lock().listed_at.clone() else {
             return i64::MIN;
         };
-        let set = self.set();
+        let set = self.filters.set();
         let filters = set.filters.iter();
         let queries = filters
             .filter(|filter| filter.enabled && filter.kind == FilterKind::In)
@@ -184,58 +211,50 @@ impl Shared {
         starts.map(|start| start.start(now.at).0).max().unwrap_or(i64::MIN)
     }
 
-    /// Returns the closed files that may have entries from `start` on, the newest first.
-    fn closed_files_since(&self, start: i64) -> Vec<ClosedFile> {
-        let state = self.rotated_files.lock();
-        Vec::from_iter(state.closed.iter().filter(|file| file.end() >= start).cloned())
-    }
-
     /// Returns the latest time that an entry in a closed file can have, if such an entry may pass the filters.
     pub(crate) fn closed_rotations_end(&self) -> Option<i64> {
-        let end = self.rotated_files.lock().closed.iter().map(ClosedFile::end).max()?;
+        let end = self.rotated_files.closed_end()?;
         (end >= self.filter_start()).then_some(end)
     }
 
     /// Makes a pane's view open the rotated files that its filters can match, now and whenever those change.
     pub(crate) fn request_rotations(&self) {
-        let was_requested = std::mem::replace(&mut self.rotated_files.lock().is_requested, true);
+        let was_requested = std::mem::replace(&mut self.rotated_files.state.lock().is_requested, true);
         if !was_requested && self.closed_rotations_end().is_some() {
             self.sources_added();
         }
     }
 
-    pub(crate) fn are_rotations_requested(&self) -> bool {
-        self.rotated_files.lock().is_requested
-    }
-
     /// Returns whether requested files are still closed, or may yet turn out to be copies.
     pub(crate) fn is_opening_rotations(&self) -> bool {
         // An opened file is marked as unchecked before it leaves the closed ones, so the order of these tests matters.
-        self.are_rotations_requested() && self.closed_rotations_end().is_some()
-            || self.rotated_files.lock().has_unchecked
+        self.rotated_files.are_requested() && self.closed_rotations_end().is_some()
+            || self.rotated_files.state.lock().has_unchecked
     }
 
-    /// Opens the files that have been requested, and returns whether the sources changed. The caller holds `polling`.
+    /// Opens the files that have been requested, and returns whether the sources changed.
+    /// The caller holds the poll lock.
     pub(crate) fn poll_rotations(self: &Arc<Self>) -> bool {
         let mut wanted = Vec::new();
-        if self.are_rotations_requested() {
-            wanted = self.closed_files_since(self.filter_start());
+        if self.rotated_files.are_requested() {
+            wanted = self.rotated_files.closed_since(self.filter_start());
         }
         wanted.iter().for_each(|file| self.open_rotated(file));
         self.check_opened_rotations() || !wanted.is_empty()
     }
 
-    /// Opens a file or reports why that failed. The caller holds `polling`.
+    /// Opens a file or reports why that failed. The caller holds the poll lock.
     fn open_rotated(self: &Arc<Self>, file: &ClosedFile) {
         let inserted = self.insert_rotated(file).unwrap_or_else(|error| {
             let cause = match error {
                 Error::Io { error, .. } => error.to_string(),
                 other => other.to_string(),
             };
-            self.report_skipped(format!("skipped {}: {cause}", file.path.display()));
+            self.publisher
+                .report_skipped(format!("skipped {}: {cause}", file.path.display()));
             None
         });
-        let mut state = self.rotated_files.lock();
+        let mut state = self.rotated_files.state.lock();
         state.opened.extend(inserted.map(|id| (id, Arc::clone(&file.log))));
         state.has_unchecked |= inserted.is_some();
         state.closed.retain(|other| other.identity != file.identity);
@@ -272,14 +291,14 @@ impl Shared {
             let identity = source.identity();
             (identity.device, identity.inode) == (info.device, info.inode)
         };
-        self.sources().iter().find(is_same).cloned()
+        self.sources.all().iter().find(is_same).cloned()
     }
 
     /// Closes the copies among the opened files and measures the others, once all are unpacked. Returns whether it did.
-    /// The caller holds `polling`.
+    /// The caller holds the poll lock.
     fn check_opened_rotations(&self) -> bool {
         let opened = {
-            let state = self.rotated_files.lock();
+            let state = self.rotated_files.state.lock();
             if !state.has_unchecked {
                 return false;
             }
@@ -288,7 +307,7 @@ impl Shared {
         let opened = Vec::from_iter(
             opened
                 .iter()
-                .filter_map(|(id, log)| Some((self.source(*id).ok()?, log))),
+                .filter_map(|(id, log)| Some((self.sources.get(*id).ok()?, log))),
         );
         if opened.iter().any(|(source, _)| source.index().is_unpacking) {
             return false;
@@ -296,13 +315,13 @@ impl Shared {
         // Of a file and its archive, the archive goes: it may be incomplete.
         let (archives, plain): (Vec<_>, Vec<_>) = opened.iter().partition(|(source, _)| !source.is_in_place());
         for (source, log) in archives.into_iter().chain(plain) {
-            if self.sources().iter().any(|other| is_copy_of(source, other)) {
+            if self.sources.all().iter().any(|other| is_copy_of(source, other)) {
                 self.close(source);
             } else {
                 log.measure_lead(source);
             }
         }
-        self.rotated_files.lock().has_unchecked = false;
+        self.rotated_files.state.lock().has_unchecked = false;
         true
     }
 }
@@ -326,7 +345,7 @@ impl View {
         found.sort_by_key(|file| std::cmp::Reverse(file.modified));
         let _polling = shared.polling.lock();
         {
-            let mut state = shared.rotated_files.lock();
+            let mut state = shared.rotated_files.state.lock();
             let mut known = HashSet::<FileId>::from_iter(state.closed.iter().map(|file| file.identity));
             found.retain(|file| known.insert(file.identity));
             state.listed_at.get_or_insert_with(|| now.clone());
@@ -349,10 +368,12 @@ impl View {
         let shared = self.shared();
         let paths = (log.list)(&log.path).unwrap_or_else(|error| {
             let log = log.path.display();
-            shared.report_skipped(format!("cannot list the rotated files of {log}: {error}"));
+            shared
+                .publisher
+                .report_skipped(format!("cannot list the rotated files of {log}: {error}"));
             Vec::new()
         });
-        let open = HashSet::<FileId>::from_iter(shared.sources().iter().map(|source| source.identity()));
+        let open = HashSet::<FileId>::from_iter(shared.sources.all().iter().map(|source| source.identity()));
         let mut found = Vec::new();
         for path in paths {
             match files::metadata(&path) {
@@ -360,7 +381,9 @@ impl View {
                     found.push(ClosedFile::new(log, path, &info));
                 }
                 Ok(_) => {}
-                Err(error) => shared.report_skipped(format!("skipped {}: {error}", path.display())),
+                Err(error) => shared
+                    .publisher
+                    .report_skipped(format!("skipped {}: {error}", path.display())),
             }
         }
         found.retain(|file| !open.contains(&file.identity));
@@ -378,7 +401,7 @@ impl View {
         let mut batch = if tail.is_some() { 1 } else { usize::MAX };
         loop {
             self.wait_for(&|| false, |_| !shared.is_opening_rotations())?;
-            let mut wanted = shared.closed_files_since(start);
+            let mut wanted = shared.rotated_files.closed_since(start);
             if let Some(selection) = tail.filter(|_| !wanted.is_empty()) {
                 let tail_start = self.tail_start(selection)?;
                 wanted.retain(|file| file.end() >= tail_start);

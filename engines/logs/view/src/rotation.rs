@@ -2,7 +2,6 @@
 //!
 //! A renamed file is recognised by its inode, and a copy by its name and its first bytes.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -22,15 +21,6 @@ use crate::source::{Kind, Source, Truncation};
 const END_BYTES: u64 = 256;
 /// The number of files, newest first, among which the copy of a truncated log is looked for.
 const MAX_CANDIDATES: usize = 4;
-/// The number of closed sources whose copies are recognised. A directory may still have archives of them all.
-const MAX_CLOSED: usize = crate::MAX_SOURCES;
-/// The number of closed files whose archives are awaited. A directory opens those at its next listing.
-const MAX_RELEASED: usize = 256;
-
-/// Returns the hash by which a closed file is recognised. Its first bytes themselves would add up over the rotations.
-fn fingerprint(head: &[u8]) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(head)
-}
 
 /// Returns the first bytes of a file's text, or as many as a file that is still being compressed has.
 pub(crate) fn read_head(path: &Path, encoding: Option<&'static Encoding>) -> Vec<u8> {
@@ -69,7 +59,7 @@ impl Shared {
 
     /// Returns whether a source has the lines of the file at `path`, or had them until it was closed.
     pub(crate) fn has_lines_of(&self, path: &Path) -> bool {
-        let (sources, name) = (self.sources(), path.to_string_lossy());
+        let (sources, name) = (self.sources.all(), path.to_string_lossy());
         if let Ok(meta) = files::metadata(path) {
             // Only an open file keeps its inode from being reused.
             let is_open = |source: &Arc<Source>| {
@@ -98,33 +88,7 @@ impl Shared {
         // A copy without text is still being written.
         (is_archive || !related.is_empty()) && head.is_empty()
             || related.iter().any(is_copy)
-            || is_rotated && !head.is_empty() && self.closed.lock().contains(&fingerprint(&head))
-    }
-
-    /// Keeps a source that is being closed from coming back under a rotated name.
-    pub(crate) fn remember_closed(&self, source: &Source) {
-        let mut closed = self.closed.lock();
-        if closed.len() >= MAX_CLOSED {
-            closed.remove(0);
-        }
-        closed.push(fingerprint(&source.head()));
-    }
-
-    /// Records how much was read of a file that is being closed, and whose archive may be opened in its place.
-    pub(crate) fn remember_released(&self, source: &Source) {
-        let mut released = self.released.lock();
-        if released.len() >= MAX_RELEASED {
-            released.remove(0);
-        }
-        let file_len = source.holes().file_offset(source.index().len);
-        released.push((fingerprint(&source.head()), file_len));
-    }
-
-    /// Returns the number of bytes of an archive that were read from such a file, and so are not new to a tail.
-    pub(crate) fn take_released(&self, archive: &Path) -> u64 {
-        let (head, mut released) = (fingerprint(&self.read_head(archive)), self.released.lock());
-        let position = released.iter().position(|(known, _)| *known == head);
-        position.map_or(0, |position| released.remove(position).1)
+            || is_rotated && !head.is_empty() && self.polling.was_closed(&head)
     }
 
     /// Returns the files, oldest first, that `log` was rotated to after `old`, between two checks.
@@ -168,7 +132,7 @@ impl Shared {
                     || !self.has_lines_of(&path))
                 && let Ok(copy) = self
                     .insert_copy(&path, before.len, Some(&before.holes), rank.clone())
-                    .and_then(|id| self.source(id))
+                    .and_then(|id| self.sources.get(id))
             {
                 for later in self.missed_rotations(&copy, &log) {
                     if !self.has_lines_of(&later)
@@ -184,7 +148,7 @@ impl Shared {
 
     /// The truncated source does not count, because it may start again with the same header.
     fn has_other_with_head(&self, truncated: &Source, head: &[u8]) -> bool {
-        let sources = self.sources();
+        let sources = self.sources.all();
         (sources.iter()).any(|source| source.id != truncated.id && source.head().starts_with(head))
     }
 }

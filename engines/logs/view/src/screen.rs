@@ -88,6 +88,7 @@ impl View {
     /// Returns the comparisons that the enabled filters could not make so far. Show them beside any result.
     pub fn filter_problems(&self) -> Vec<FilterProblem> {
         self.shared()
+            .filters
             .set()
             .enabled_matchers()
             .filter_map(|matcher| matcher.problem())
@@ -178,7 +179,7 @@ impl View {
     /// indexed lines for several.
     pub fn at_share(&self, share: f64) -> Result<Option<Pos>> {
         let share = share.clamp(0.0, 1.0);
-        let sources = self.shared().sources();
+        let sources = self.shared().sources.all();
         if share >= 1.0 {
             return self.end();
         }
@@ -202,7 +203,7 @@ impl View {
     /// Returns a source's line by number (from 1), ignoring filters. Clamps to the last indexed line.
     pub fn at_line(&self, source: u32, number: u64) -> Result<Option<Pos>> {
         self.index_all();
-        let source = self.shared().source(source)?;
+        let source = self.shared().sources.get(source)?;
         let index = source.index();
         let pos = |(block, line)| Pos {
             source: source.id,
@@ -247,7 +248,7 @@ impl View {
     }
 
     fn single_row(&self, stream: &Stream, number: u64) -> Result<Option<Pos>> {
-        let set = self.shared().set();
+        let set = self.shared().filters.set();
         let mut left = number;
         for (n, chunk) in stream.index.chunks.iter().enumerate() {
             let Some(of) = chunk else { return Ok(None) };
@@ -301,7 +302,7 @@ impl View {
 
     /// Counts a source's filtered lines before a position.
     fn passing_before(&self, stream: &Stream, (block, line): (u64, usize)) -> Result<Option<u64>> {
-        let set = self.shared().set();
+        let set = self.shared().filters.set();
         let index = &stream.index;
         let last = (block / CHUNK_BLOCKS) as usize;
         let mut total = 0;
@@ -347,13 +348,12 @@ impl View {
     /// compiles a predicate from the shared filter language.
     pub fn add_filter(&self, kind: FilterKind, text: &str, predicate: SharedPredicate, enabled: bool) -> Result<u32> {
         let shared = self.shared();
-        let mut next = shared.edit.lock();
-        let set = shared.set();
+        let mut edit = shared.edit.lock();
+        let set = shared.filters.set();
         if set.filters.len() >= MAX_FILTERS {
             return Err(too_many());
         }
-        let id = *next;
-        *next += 1;
+        let id = edit.allocate_filter_id();
         let matcher = Arc::new(Matcher::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
         let mut filters = set.filters.clone();
         filters.push(FilterEntry { matcher, kind, enabled });
@@ -375,10 +375,9 @@ impl View {
     pub fn preview(&self, kind: FilterKind, text: &str, predicate: SharedPredicate) -> u32 {
         self.index_all();
         let shared = self.shared();
-        let mut next = shared.edit.lock();
-        let id = *next;
-        *next += 1;
-        let set = shared.set();
+        let mut edit = shared.edit.lock();
+        let id = edit.allocate_filter_id();
+        let set = shared.filters.set();
         let matcher = Arc::new(Matcher::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
         let mut filters = set.filters.clone();
         filters.push(FilterEntry {
@@ -408,7 +407,7 @@ impl View {
     pub fn take_preview(&self, id: u32) -> Result<bool> {
         let shared = self.shared();
         let _guard = shared.edit.lock();
-        let Some(preview) = shared.preview().filter(|p| p.matcher.id == id) else {
+        let Some(preview) = shared.filters.preview().filter(|p| p.matcher.id == id) else {
             return Ok(false);
         };
         if preview.set.filters.len() > MAX_FILTERS {
@@ -425,8 +424,8 @@ impl View {
 
     /// Saves the current filters and minimum level for [`View::restore_filters`].
     pub fn save_filters(&self) -> SavedFilters {
-        let invalidations = self.shared().invalidations();
-        let set = self.shared().set();
+        let invalidations = self.shared().filters.invalidations();
+        let set = self.shared().filters.set();
         SavedFilters {
             filters: set.filters.clone(),
             level: set.level.clone(),
@@ -440,7 +439,7 @@ impl View {
         let shared = self.shared();
         let _guard = shared.edit.lock();
         let mut saved = saved.clone();
-        if saved.invalidations != shared.invalidations() {
+        if saved.invalidations != shared.filters.invalidations() {
             for filter in &mut saved.filters {
                 filter.matcher = Arc::new(filter.matcher.without_cache());
             }
@@ -470,7 +469,7 @@ impl View {
     fn edit_filters(&self, id: u32, edit: impl FnOnce(&mut Vec<FilterEntry>, usize)) -> Result<()> {
         let shared = self.shared();
         let _guard = shared.edit.lock();
-        let set = shared.set();
+        let set = shared.filters.set();
         let mut filters = set.filters.clone();
         let at = filters
             .iter()
@@ -488,11 +487,11 @@ impl View {
     /// Shows only entries of at least this level; those without one count as informational.
     pub fn set_level(&self, least: Option<Severity>) {
         let shared = self.shared();
-        let mut next = shared.edit.lock();
-        let set = shared.set();
+        let mut edit = shared.edit.lock();
+        let set = shared.filters.set();
         let level = least.filter(|least| *least > Severity::Trace).map(|least| {
-            let matcher = Matcher::new(*next, least.name().to_owned(), Condition::Level(least as u8));
-            *next += 1;
+            let id = edit.allocate_filter_id();
+            let matcher = Matcher::new(id, least.name().to_owned(), Condition::Level(least as u8));
             (least, Arc::new(matcher))
         });
         shared.replace_set(FilterSet {
@@ -504,7 +503,7 @@ impl View {
 
     /// Returns the timestamp at a position, with the source's clock offset applied.
     pub fn time_of(&self, pos: Pos) -> Result<Option<Timestamp>> {
-        let source = self.shared().source(pos.source)?;
+        let source = self.shared().sources.get(pos.source)?;
         let index = source.index();
         if index.generation != pos.generation {
             return Ok(None);

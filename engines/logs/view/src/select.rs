@@ -176,12 +176,12 @@ impl View {
             return self.select_matches(selection.limit, &|| false, visit);
         }
         let shared = self.shared();
-        let has_ended = || shared.sources().iter().all(|source| !source.index().is_unpacking);
+        let has_ended = || shared.sources.all().iter().all(|source| !source.index().is_unpacking);
         while shared.is_for_queries && !self.wait_until(END_POLL_INTERVAL, |_| has_ended()) {}
-        if selection.tail.is_some() || shared.sources().len() > 1 {
+        if selection.tail.is_some() || shared.sources.all().len() > 1 {
             self.put_in_order(&|| false)?;
         }
-        let indexes = Vec::from_iter(shared.sources().iter().map(|source| source.index().clone()));
+        let indexes = Vec::from_iter(shared.sources.all().iter().map(|source| source.index().clone()));
         let mut profiles = indexes.iter().filter_map(|index| index.profile.as_ref());
         if selection.tail.is_none()
             || indexes.iter().map(|index| index.len).sum::<u64>() <= SMALL_INPUT_BYTES
@@ -189,7 +189,8 @@ impl View {
         {
             self.build_index(&|| false)?;
         }
-        let (mut walk, mut selector, filters) = (EntryWalk::new(shared), Selector::new(selection), shared.set());
+        let (mut walk, mut selector, filters) =
+            (EntryWalk::new(shared), Selector::new(selection), shared.filters.set());
         walk.seek(selection)?;
         while !selector.is_done()
             && let Some((source, rows)) = walk.next_entry()?
@@ -203,7 +204,7 @@ impl View {
 
     /// Returns whether all input has arrived, and is short enough that reading it again takes no noticeable time.
     pub fn is_small(&self) -> bool {
-        let indexes = Vec::from_iter(self.shared().sources().iter().map(|source| source.index().clone()));
+        let indexes = Vec::from_iter(self.shared().sources.all().iter().map(|source| source.index().clone()));
         let is_complete = indexes.iter().all(|index| !index.is_unpacking);
         is_complete && indexes.iter().map(|index| index.len).sum::<u64>() <= SMALL_INPUT_BYTES
     }
@@ -211,7 +212,7 @@ impl View {
     /// Indexes the tail of each source, and returns whether the selected entries are all in those.
     fn index_tails(&self, selection: Selection) -> Result<bool> {
         let shared = self.shared();
-        let sources = shared.sources();
+        let sources = shared.sources.all();
         if !shared.is_for_queries || sources.iter().all(|source| source.index().tail_start == 0) {
             return Ok(false);
         }
@@ -223,7 +224,7 @@ impl View {
         }
         let starts = EntryWalk::new(shared).find_tail(selection.tail.unwrap_or(0), selection.before, &|_, _| false)?;
         let is_indexed = |start: &TailStart| {
-            let source = shared.source(start.source);
+            let source = shared.sources.get(start.source);
             source.is_ok_and(|source| start.position.0 / CHUNK_BLOCKS >= source.index().tail_start as u64)
         };
         let is_enough = starts.iter().all(is_indexed);

@@ -48,11 +48,11 @@ impl Shared {
             encoding,
             records: None,
             may_follow: !self.is_for_queries,
-            redactor: self.redactor.get().cloned(),
+            redactor: self.settings.redactor().cloned(),
             fault_changed: Arc::new(move || publisher.upgrade().iter().for_each(|view| view.changed())),
             grown: Arc::new(move || {
                 if let Some(view) = view.upgrade() {
-                    view.notify_growth();
+                    view.scheduler.notify_growth();
                 }
             }),
         }
@@ -87,11 +87,9 @@ impl Shared {
             Some(stream) => Store::spool(path, stream, unpacking),
             None => Store::open(path, unpacking),
         }?;
-        let id = self.next_source.fetch_add(1, Ordering::Relaxed);
+        let id = self.sources.allocate_id();
         let source = Source::file(id, name, store, reading);
-        source
-            .clock
-            .store(self.default_clock.load(Ordering::Relaxed), Ordering::Relaxed);
+        source.clock.store(self.settings.default_clock(), Ordering::Relaxed);
         Ok(source)
     }
 
@@ -107,25 +105,25 @@ impl Shared {
                 .position(|old| old.rotated.load(Ordering::Relaxed) || old.copied.is_some())
                 .or_else(|| list.iter().position(|old| old.is_obsolete(Duration::ZERO)));
             let oldest = list.remove(rotated.ok_or(Error::TooManySources(limit))?);
-            self.remember_closed(&oldest);
+            self.polling.remember_closed(&oldest);
             self.forget(oldest.id);
         }
-        source.set_extractors(&self.extractors.lock());
+        self.settings.apply_extractors(&source);
         list.push(Arc::new(source));
-        self.sources.store(Arc::new(list));
+        self.sources.replace(list);
         Ok(id)
     }
 
     /// Removes a source without publishing that.
     pub(crate) fn close(&self, source: &Source) {
-        self.remember_closed(source);
+        self.polling.remember_closed(source);
         {
             let _edit = self.edit.lock();
             let mut list = Vec::clone(&self.sources.load());
             list.retain(|other| other.id != source.id);
-            self.sources.store(Arc::new(list));
+            self.sources.replace(list);
         }
-        self.end_programs(Some(source.id));
+        self.programs.stop(Some(source.id));
         self.forget(source.id);
     }
 
@@ -168,16 +166,17 @@ impl Shared {
 
     /// Starts the work on inserted sources, and publishes them.
     pub(crate) fn sources_added(&self) {
-        self.wake_workers();
-        self.notify_growth();
+        self.scheduler.wake_workers();
+        self.scheduler.notify_growth();
         self.changed();
     }
 
     /// Detects the formats that the following thread has not reached yet, so that a job sees the lines of all sources.
     pub(crate) fn finish_opening(&self) {
-        let sources = self.sources();
+        let sources = self.sources.all();
         let pending = sources.iter().filter(|source| source.is_opening());
-        if pending.filter(|source| !self.stopped() && source.grow()).count() > 0 {
+        let grown = pending.filter(|source| !self.scheduler.is_stopped() && source.grow());
+        if grown.count() > 0 {
             self.sources_added();
         }
     }
@@ -196,9 +195,9 @@ impl Shared {
                 && let Some(oldest) = list.iter().position(has_path)
             {
                 let oldest = list.remove(oldest);
-                self.remember_released(&oldest);
+                self.polling.remember_released(&oldest);
                 self.forget(oldest.id);
-                self.sources.store(Arc::new(list));
+                self.sources.replace(list);
             }
         }
         for file in self.missed_rotations(old, &path).into_iter().chain([path]) {

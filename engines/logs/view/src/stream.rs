@@ -107,13 +107,13 @@ impl View {
 
     /// Returns the part of the input that the latest query has read, from 0 to 1, while it is reading.
     pub fn query_progress(&self) -> Option<f64> {
-        let progress = self.shared().query_progress.lock().upgrade()?;
+        let progress = self.shared().publisher.query_progress()?;
         Some((progress.done.load(Ordering::Relaxed) as f64 / progress.total.max(1) as f64).min(1.0))
     }
 
     fn start_progress(&self, total: u64) -> Arc<Progress> {
         let progress = Arc::new(Progress { done: 0.into(), total });
-        *self.shared().query_progress.lock() = Arc::downgrade(&progress);
+        self.shared().publisher.set_query_progress(&progress);
         progress
     }
 
@@ -124,10 +124,10 @@ impl View {
         self.wait_for_postponed(cancelled)?;
         if shared.is_for_queries {
             self.wait_for(cancelled, |_| {
-                shared.sources().iter().all(|source| !source.index().is_unpacking)
+                shared.sources.all().iter().all(|source| !source.index().is_unpacking)
             })?;
         }
-        Ok(shared.sources().iter().map(Segment::new).collect())
+        Ok(shared.sources.all().iter().map(Segment::new).collect())
     }
 
     /// Returns the segment of a view for queries, if it has one source and that needs no index.
@@ -145,7 +145,7 @@ impl View {
         each: &mut dyn FnMut(&FilteredBlock<'_>) -> Result<bool>,
     ) -> Result<()> {
         let progress = self.start_progress(segment.blocks.end);
-        let result = segment.run(&self.shared().set(), &mut |block| {
+        let result = segment.run(&self.shared().filters.set(), &mut |block| {
             progress.done.store(block.number, Ordering::Relaxed);
             if cancelled() {
                 Err(Error::Cancelled)
@@ -171,15 +171,15 @@ impl View {
         if !shared.is_for_queries {
             return Ok(());
         }
-        shared.is_deferred.store(false, Ordering::Release);
-        shared.wake_workers();
+        shared.scheduler.allow_indexing();
+        shared.scheduler.wake_workers();
         shared.changed();
         self.wait_for(cancelled, |snapshot| snapshot.indexed)
     }
 
     /// Visits the rows of all sources, merged by time.
     fn walk(&self, cancelled: &dyn Fn() -> bool, each: Visitor<'_>) -> Result<()> {
-        if self.shared().sources().len() > 1 {
+        if self.shared().sources.all().len() > 1 {
             self.put_in_order(cancelled)?;
         }
         self.build_index(cancelled)?;

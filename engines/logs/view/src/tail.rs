@@ -49,7 +49,7 @@ impl Tail {
     /// replay their history, so their lines before `now` are skipped.
     pub fn new(view: View, now: Timestamp) -> Tail {
         let end = |source: &std::sync::Arc<Source>| (source.id, (source.index().generation, source.index().len));
-        let done = view.shared().sources().iter().map(end).collect();
+        let done = view.shared().sources.all().iter().map(end).collect();
         Tail {
             view,
             since: now.before(std::time::Duration::from_secs(1)),
@@ -69,7 +69,7 @@ impl Tail {
     /// Moves back to the start of each last line that has no newline yet, so that it is returned when it is complete.
     pub fn include_partial_lines(&mut self) {
         let shared = self.view.shared();
-        for source in shared.sources().iter() {
+        for source in shared.sources.all().iter() {
             let index = source.index();
             let last = index
                 .blocks
@@ -98,7 +98,7 @@ impl Tail {
     /// Returns where the logs end now, however much of them has been read.
     pub fn ends(&self) -> LogEnds {
         let (mut ends, mut replaying) = (HashMap::new(), HashSet::new());
-        for source in self.view.shared().sources().iter() {
+        for source in self.view.shared().sources.all().iter() {
             if let Kind::File(store) = &source.kind {
                 let index = source.index();
                 ends.insert(source.id, (index.generation, index.len));
@@ -120,14 +120,14 @@ impl Tail {
             }
             _ => None,
         };
-        self.view.shared().sources().iter().filter_map(offset).collect()
+        self.view.shared().sources.all().iter().filter_map(offset).collect()
     }
 
     /// Calls `each` with the log's name for up to `most` new complete lines per log. Returns the approximate number of
     /// lines skipped because the backlog exceeded 16 MiB, and whether more may be available.
     pub fn read(&mut self, most: usize, mut each: impl FnMut(&str, Row)) -> (u64, bool) {
         let (mut passed, mut more) = (0, false);
-        let sources = self.view.shared().sources();
+        let sources = self.view.shared().sources.all();
         let ids: HashSet<u32> = sources.iter().map(|source| source.id).collect();
         self.done.retain(|id, _| ids.contains(id));
         for source in sources.iter() {
@@ -184,7 +184,7 @@ impl Tail {
                     before: before.as_deref(),
                     after: after.as_deref(),
                 };
-                mask = shared.set().combine(lines.list.len(), &mut |matcher| {
+                mask = shared.filters.set().combine(lines.list.len(), &mut |matcher| {
                     matcher.by_lines(source, &lines, around)
                 });
             }

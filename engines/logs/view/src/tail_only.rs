@@ -68,8 +68,9 @@ impl View {
     /// Returns whether earlier lines are left unread until [`View::index_all`] is called.
     pub fn has_postponed_lines(&self) -> bool {
         let shared = self.shared();
-        let has_unread_starts = || shared.sources().iter().any(|source| source.index().tail_start > 0);
-        let has_unrequested_rotations = !shared.are_rotations_requested() && shared.closed_rotations_end().is_some();
+        let has_unread_starts = || shared.sources.all().iter().any(|source| source.index().tail_start > 0);
+        let has_unrequested_rotations =
+            !shared.rotated_files.are_requested() && shared.closed_rotations_end().is_some();
         has_unrequested_rotations || shared.is_tail_only() && (shared.has_closed_archives() || has_unread_starts())
     }
 
@@ -80,7 +81,7 @@ impl View {
 
     /// Returns whether a line is before the part that a view from [`View::tail_only`] indexes by itself.
     pub fn is_before_tail(&self, pos: Pos) -> bool {
-        let source = self.shared().source(pos.source);
+        let source = self.shared().sources.get(pos.source);
         source.is_ok_and(|source| pos.block / CHUNK_BLOCKS < source.index().tail_start as u64)
     }
 
@@ -112,7 +113,7 @@ impl View {
         let is_unpacking = |source: &Source| source.index().is_unpacking && source.identity() != FileId::default();
         self.wait_for(cancelled, |_| {
             let is_opening = shared.has_closed_archives() || shared.is_opening_rotations();
-            !is_opening && !shared.sources().iter().any(|source| is_unpacking(source))
+            !is_opening && !shared.sources.all().iter().any(|source| is_unpacking(source))
         })
     }
 
@@ -127,6 +128,8 @@ impl View {
             let index = source.index();
             index.chunks.iter().take(index.tail_start).all(Option::is_some)
         };
-        self.wait_for(cancelled, |_| shared.sources().iter().all(|source| is_indexed(source)))
+        self.wait_for(cancelled, |_| {
+            shared.sources.all().iter().all(|source| is_indexed(source))
+        })
     }
 }

@@ -176,10 +176,10 @@ impl WeakView {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        self.shared.end_programs(None);
-        self.shared.wake_workers();
-        self.shared.notify_growth();
+        self.shared.scheduler.stop();
+        self.shared.programs.stop(None);
+        self.shared.scheduler.wake_workers();
+        self.shared.scheduler.notify_growth();
     }
 }
 
@@ -198,7 +198,8 @@ impl View {
     /// Creates a view for a [`crate::Follower`]. It follows its sources as [`View::new`] does, but builds no index.
     pub fn for_following(options: Options) -> Result<View> {
         let mut shared = Shared::new(options, false);
-        (shared.is_for_following, shared.is_deferred) = (true, true.into());
+        shared.is_for_following = true;
+        shared.scheduler.defer_indexing();
         View::start_threads(shared)
     }
 
@@ -270,21 +271,18 @@ impl View {
     /// Makes the journals of units that are added from now on start with their last 10,000 entries, as the followed
     /// journal of the whole machine always does.
     pub fn limit_journals(&self) {
-        self.shared().limits_journals.store(true, Ordering::Relaxed);
+        self.shared().settings.limit_journals();
     }
 
     /// Returns whether a journal has reached that limit, so that its earlier entries were not read.
     pub fn has_cut_journal(&self) -> bool {
-        let programs = self.shared().programs.lock();
-        programs
-            .iter()
-            .any(|(_, state)| state.lacks_history.load(Ordering::Relaxed))
+        self.shared().programs.has_cut_journal()
     }
 
     pub(crate) fn add_program(&self, location: &str, since: Option<Timestamp>) -> Result<u32> {
         let running = PipeState::new(self.change_callback());
         // The whole journal of a machine may be gigabytes.
-        let is_limited = location == "journal://" || self.shared().limits_journals.load(Ordering::Relaxed);
+        let is_limited = location == "journal://" || self.shared().settings.limits_journals();
         let history = match since {
             Some(time) => History::Since(time),
             None if is_limited => History::Recent,
@@ -294,8 +292,8 @@ impl View {
         let id = self
             .add_with_origin(location, reader, &running.origin)
             .inspect_err(|_| running.close())?;
-        self.shared().programs.lock().push((id, running));
-        self.shared().notify_growth();
+        self.shared().programs.add(id, running);
+        self.shared().scheduler.notify_growth();
         Ok(id)
     }
 
@@ -307,21 +305,19 @@ impl View {
     /// Adds a log that is followed, like a program's output, until the other end of `reader` closes. Returns its ID.
     pub fn add_pipe(&self, name: &str, reader: Box<dyn Read + Send>) -> Result<(u32, crate::LogPipe)> {
         let (id, state) = (self.add_reader(name, reader)?, PipeState::new(self.change_callback()));
-        self.shared().programs.lock().push((id, Arc::clone(&state)));
-        self.shared().notify_growth();
+        self.shared().programs.add(id, Arc::clone(&state));
+        self.shared().scheduler.notify_growth();
         Ok((id, crate::LogPipe { state }))
     }
 
     /// Returns the state of each program and pipe that has not ended, by source ID. A change publishes a snapshot.
     pub fn follow_states(&self) -> Vec<(u32, FollowState)> {
-        let programs = self.shared().programs.lock();
-        let open = programs.iter().filter(|(_, state)| state.ended().is_none());
-        open.map(|(id, state)| (*id, state.status.get())).collect()
+        self.shared().programs.follow_states()
     }
 
     /// Kills the programs of all sources, for a process that exits without dropping the view.
     pub fn stop_programs(&self) {
-        self.shared().end_programs(None);
+        self.shared().programs.stop(None);
     }
 
     fn change_callback(&self) -> qd_core::Wake {
@@ -329,7 +325,7 @@ impl View {
         Arc::new(move || {
             if let Some(view) = weak.upgrade() {
                 view.changed_soon();
-                view.notify_growth();
+                view.scheduler.notify_growth();
             }
         })
     }
@@ -345,10 +341,10 @@ impl View {
     /// Adds a source fed with records. It retains at least the newest `capacity` records, up to 64 MiB in total and 256
     /// KiB each.
     pub fn add_live(&self, name: &str, capacity: usize) -> Result<Live> {
-        let id = self.shared().next_source.fetch_add(1, Ordering::Relaxed);
+        let id = self.shared().sources.allocate_id();
         self.shared().add(Source::live(id, name.to_owned(), capacity))?;
         Ok(Live {
-            source: self.shared().source(id)?,
+            source: self.shared().sources.get(id)?,
             view: Arc::downgrade(self.shared()),
         })
     }
@@ -356,34 +352,34 @@ impl View {
     /// Removes a source.
     pub fn remove(&self, source: u32) -> Result<()> {
         let shared = self.shared();
-        shared.close(&*shared.source(source)?);
+        shared.close(&*shared.sources.get(source)?);
         shared.changed();
         Ok(())
     }
 
     /// Sets the offset in nanoseconds that is added to a source's timestamps to correct its clock.
     pub fn adjust_clock(&self, source: u32, nanos: i64) -> Result<()> {
-        self.shared().source(source)?.clock.store(nanos, Ordering::Relaxed);
+        self.shared().sources.get(source)?.clock.store(nanos, Ordering::Relaxed);
         // Cached filter results may depend on times.
         self.shared().forget(source);
-        self.shared().wake_workers();
+        self.shared().scheduler.wake_workers();
         self.shared().changed();
         Ok(())
     }
 
     /// Sets the clock offset of the files and programs that are added from now on, also by a rotation.
     pub fn set_default_clock(&self, nanos: i64) {
-        self.shared().default_clock.store(nanos, Ordering::Relaxed);
+        self.shared().settings.set_default_clock(nanos);
     }
 
     /// Returns the current snapshot.
     pub fn snapshot(&self) -> Arc<Snapshot> {
-        self.shared().snapshot.load()
+        self.shared().publisher.snapshot().load()
     }
 
     /// Returns the published snapshot, for change callbacks: `published().on_change(wake)`.
     pub fn published(&self) -> &WatchCell<Snapshot> {
-        &self.shared().snapshot
+        self.shared().publisher.snapshot()
     }
 }
 
@@ -404,13 +400,13 @@ impl Live {
     pub fn push(&self, records: impl IntoIterator<Item = Record>) {
         self.source.push(records);
         if let Some(view) = self.view.upgrade() {
-            view.notify_growth();
+            view.scheduler.notify_growth();
         }
     }
 
     /// Whether the source is still part of a view.
     pub fn is_open(&self) -> bool {
-        let listed = |view: Arc<Shared>| view.source(self.source.id).is_ok();
+        let listed = |view: Arc<Shared>| view.sources.get(self.source.id).is_ok();
         self.view.upgrade().is_some_and(listed)
     }
 }

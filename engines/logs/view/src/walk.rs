@@ -307,7 +307,7 @@ impl<'v> Walk<'v> {
     }
 
     pub(crate) fn with(view: &'v Shared, budget: Budget) -> Walk<'v> {
-        let mut streams = Vec::from_iter(view.sources().iter().map(Stream::new));
+        let mut streams = Vec::from_iter(view.sources.all().iter().map(Stream::new));
         streams.sort_by(|a, b| {
             source_key(&a.source, start_time(&a.index)).cmp(&source_key(&b.source, start_time(&b.index)))
         });

@@ -57,13 +57,13 @@ pub(crate) fn start(view: &Arc<Shared>) -> std::io::Result<()> {
 }
 
 fn worker(view: &Shared) {
-    while !view.stopped() {
-        let seen = view.work_version();
+    while !view.scheduler.is_stopped() {
+        let seen = view.scheduler.work_version();
         match next(view) {
             Some(job) => run(view, job),
             None => {
                 view.publish();
-                view.wait_for_work(seen);
+                view.scheduler.wait_for_work(seen);
             }
         }
     }
@@ -72,17 +72,17 @@ fn worker(view: &Shared) {
 fn run(view: &Shared, job: Job) {
     match job {
         Job::Index(source, claim) => {
-            if source.run(&claim, &|| view.stopped()) {
+            if source.run(&claim, &|| view.scheduler.is_stopped()) {
                 view.progressed();
             }
             if source.open_chunks() == 0 {
                 view.progressed();
-                view.wake_workers();
+                view.scheduler.wake_workers();
             }
         }
         Job::Filter(source, chunk, of, index) => {
             let done = filter_chunk(view, &source, chunk, &of, &index);
-            view.release(source.id, chunk);
+            view.scheduler.release(source.id, chunk);
             // The other worker may have passed over this chunk meanwhile.
             if source.index().revision != index.revision {
                 view.refilter(source.id);
@@ -95,10 +95,10 @@ fn run(view: &Shared, job: Job) {
 }
 
 fn next(view: &Shared) -> Option<Job> {
-    if view.is_deferred.load(Ordering::Acquire) {
+    if view.scheduler.is_deferred() {
         return None;
     }
-    let sources = view.sources();
+    let sources = view.sources.all();
     let claim = if view.is_tail_only() {
         Source::claim_in_tail
     } else {
@@ -124,15 +124,15 @@ fn next(view: &Shared) -> Option<Job> {
 
 /// Picks a chunk that needs filtering.
 fn next_filter(view: &Shared, scope: Scope) -> Option<Job> {
-    let set = view.set();
-    let search = view.search_matcher();
-    let preview = view.preview();
+    let set = view.filters.set();
+    let search = view.filters.search();
+    let preview = view.filters.preview();
     if set.filters.is_empty() && set.level.is_none() && search.is_none() && preview.is_none() {
         return None;
     }
-    let versions = view.versions();
-    let focus = view.focus();
-    for source in view.sources().iter() {
+    let versions = view.filters.versions();
+    let focus = view.scheduler.focus();
+    for source in view.sources.all().iter() {
         let index = Arc::clone(&source.index());
         let count = index.chunks.len();
         let wanted = |chunk: usize| {
@@ -144,7 +144,7 @@ fn next_filter(view: &Shared, scope: Scope) -> Option<Job> {
                 && preview
                     .as_ref()
                     .is_none_or(|p| known(&p.matcher) && p.set.masks.get(source.id, chunk, of).is_some());
-            (!all && view.take(source.id, chunk)).then(|| Arc::clone(of))
+            (!all && view.scheduler.claim(source.id, chunk)).then(|| Arc::clone(of))
         };
         let pick = |chunk| wanted(chunk).map(|of| (chunk, of));
         let found = match scope {
@@ -153,9 +153,12 @@ fn next_filter(view: &Shared, scope: Scope) -> Option<Job> {
                 [at, at + 1, at.saturating_sub(1)].into_iter().find_map(pick)
             }),
             Scope::Remaining => {
-                let from = view.hint(source.id, versions, count);
+                let from = view.scheduler.hint(source.id, versions, count);
                 let found = count.checked_sub(1).into_iter().chain((0..from).rev()).find_map(pick);
-                found.inspect(|(chunk, _)| view.set_hint(source.id, versions, count, (chunk + 1).min(from)))
+                found.inspect(|(chunk, _)| {
+                    view.scheduler
+                        .set_hint(&view.sources, source.id, versions, count, (chunk + 1).min(from))
+                })
             }
             Scope::All => (0..count).rev().find_map(pick),
         };
@@ -168,9 +171,9 @@ fn next_filter(view: &Shared, scope: Scope) -> Option<Job> {
 
 /// Evaluates all matchers over one chunk. Returns false if it was abandoned.
 fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, index: &Index) -> bool {
-    let set = view.set();
-    let search = view.search_matcher();
-    let preview = view.preview();
+    let set = view.filters.set();
+    let search = view.filters.search();
+    let preview = view.filters.preview();
     let unknown = |matcher: &&Arc<Matcher>| matcher.masks.get(source.id, chunk, of).is_none();
     let mut open: Vec<&Arc<Matcher>> = set.matchers().chain(search.iter()).filter(unknown).collect();
     let for_preview = open.is_empty();
@@ -178,8 +181,8 @@ fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, i
     // Abandon stale work. A keystroke ends a preview, but not the work on the other filters.
     let (epoch, shown) = (set.epoch, preview.as_ref().map_or(0, |p| p.matcher.id));
     let is_stale = || {
-        let (now, _, previewed) = view.versions();
-        view.stopped() || now != epoch || (for_preview && previewed != shown)
+        let (now, _, previewed) = view.filters.versions();
+        view.scheduler.is_stopped() || now != epoch || (for_preview && previewed != shown)
     };
     match evaluate_chunk(&is_stale, source, chunk, of, index, &open) {
         Ok(Some(found)) => {
@@ -312,20 +315,22 @@ fn resize_mask(mask: Mask, lines: &Lines, known: u32) -> Mask {
 
 /// Watches for growth and publishes new records of live sources.
 fn follow(view: &Arc<Shared>) {
-    while !view.stopped() {
+    while !view.scheduler.is_stopped() {
         let changed = {
             let _polling = view.polling.lock();
             poll_sources(view)
         };
-        let least_pause = POLL_PAUSE_PER_SOURCE * view.sources().len() as u32;
-        view.wait_for_growth(if changed { BUSY_POLL_INTERVAL } else { view.options.poll }.max(least_pause));
+        let least_pause = POLL_PAUSE_PER_SOURCE * view.sources.all().len() as u32;
+        view.scheduler
+            .wait_for_growth(if changed { BUSY_POLL_INTERVAL } else { view.options.poll }.max(least_pause));
     }
 }
 
-/// Checks once for growth, rotation and new files, and returns whether there was any. The caller holds `polling`.
+/// Checks once for growth, rotation and new files, and returns whether there was any.
+/// The caller holds the poll lock.
 pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
-    let (sources, mut changed, mut woken) = (view.sources(), false, Instant::now());
-    for source in sources.iter().take_while(|_| !view.stopped()) {
+    let (sources, mut changed, mut woken) = (view.sources.all(), false, Instant::now());
+    for source in sources.iter().take_while(|_| !view.scheduler.is_stopped()) {
         if !view.is_responding(source) {
             continue;
         }
@@ -346,16 +351,16 @@ pub(crate) fn poll_sources(view: &Arc<Shared>) -> bool {
         changed |= !view.is_for_queries && !view.is_for_following && view.put_in_order(source);
         changed |= view.apply_retention(source);
         if changed && woken.elapsed() >= WAKE_INTERVAL {
-            view.wake_workers();
+            view.scheduler.wake_workers();
             woken = Instant::now();
         }
     }
     drop(sources);
-    changed |= view.poll_hung_mounts();
+    changed |= view.polling.poll_hung_mounts();
     changed |= view.poll_directories();
     changed |= view.poll_rotations();
     if changed {
-        view.wake_workers();
+        view.scheduler.wake_workers();
         view.changed();
     } else {
         view.publish_if_due();

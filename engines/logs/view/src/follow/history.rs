@@ -36,9 +36,9 @@ impl View {
     /// the pipe ends, pauses, or has been busy for some time.
     pub fn is_open_pipe(&self) -> bool {
         let (shared, started) = (self.shared(), Instant::now());
-        let sources = shared.sources();
+        let sources = shared.sources.all();
         let [pipe] = &sources[..] else { return false };
-        if !is_stream(pipe) || !shared.programs.lock().is_empty() {
+        if !is_stream(pipe) || !shared.programs.is_empty() {
             return false;
         }
         let is_large = || pipe.index().len >= MAX_PIPE_BYTES.min(shared.options.spill_limit / 2);
@@ -60,7 +60,7 @@ impl View {
     pub(super) fn wait_for_history(&self, start: i64) {
         let (shared, started) = (self.shared(), Instant::now());
         loop {
-            let sources = shared.sources();
+            let sources = shared.sources.all();
             let lengths = Vec::from_iter(sources.iter().map(|source| source.index().len));
             let is_connecting = self
                 .follow_states()

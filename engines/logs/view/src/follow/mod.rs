@@ -67,7 +67,11 @@ impl Follower {
         if view.shared().is_for_following {
             view.put_in_order(&|| false)?;
         }
-        view.shared().sources().iter().for_each(|source| settle_dates(source));
+        view.shared()
+            .sources
+            .all()
+            .iter()
+            .for_each(|source| settle_dates(source));
         let mut follower = Follower {
             view,
             selector: Selector::new(selection),
@@ -117,12 +121,12 @@ impl Follower {
     fn update_cursors(&mut self, now: Instant) {
         let shared = Arc::clone(self.view.shared());
         let _polling = shared.polling.lock();
-        let before = shared.sources();
+        let before = shared.sources.all();
         // A file may have grown just before its successor was opened.
-        if crate::work::poll_sources(&shared) && !Arc::ptr_eq(&before, &shared.sources()) {
+        if crate::work::poll_sources(&shared) && !Arc::ptr_eq(&before, &shared.sources.all()) {
             crate::work::poll_sources(&shared);
         }
-        let sources = shared.sources();
+        let sources = shared.sources.all();
         for cursor in self
             .cursors
             .iter_mut()
@@ -172,7 +176,8 @@ impl Follower {
 
     /// Closes the files that will have no more entries, which frees their disk space.
     fn close_finished(&mut self, now: Instant) {
-        let listed: HashSet<u32> = self.view.shared().sources().iter().map(|source| source.id).collect();
+        let shared = self.view.shared();
+        let listed: HashSet<u32> = shared.sources.all().iter().map(|source| source.id).collect();
         self.visits.retain(|id, _| listed.contains(id));
         self.cursors.retain(|cursor| {
             if !cursor.is_drained() {
@@ -191,8 +196,7 @@ impl Follower {
     /// source has been quiet for a moment as of `now`. If it grows later, it is filtered and visited again.
     pub fn read(&mut self, now: Instant, visit: EntryVisitor<'_>) -> Result<FollowProgress> {
         // A program may add sources before it ends.
-        let may_get_sources =
-            !self.view.follow_states().is_empty() || !self.view.shared().directories.lock().is_empty();
+        let may_get_sources = !self.view.follow_states().is_empty() || self.view.shared().polling.has_directories();
         self.update_cursors(now);
         if self
             .cursors
@@ -211,7 +215,7 @@ impl Follower {
         }
         self.sort_cursors();
         let mut has_progressed = std::mem::replace(&mut self.is_in_round, true);
-        let filters = self.view.shared().set();
+        let filters = self.view.shared().filters.set();
         while !self.selector.is_done()
             && let Some(n) = self.next_cursor()
         {

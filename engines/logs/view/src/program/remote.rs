@@ -49,7 +49,7 @@ impl Listing {
     fn into_files(self, view: &View) -> Vec<String> {
         self.skipped
             .into_iter()
-            .for_each(|text| view.shared().report_skipped(text));
+            .for_each(|text| view.shared().publisher.report_skipped(text));
         self.files
     }
 }
@@ -156,7 +156,7 @@ impl View {
             let view = self.downgrade();
             let replace = move || {
                 let (found, view) = (locations(), view.upgrade()?);
-                view.shared().source(id).ok()?;
+                view.shared().sources.get(id).ok()?;
                 let found = found.map(|listing| listing.into_files(&view));
                 let add = |file: &String| {
                     view.add_program(file, None)

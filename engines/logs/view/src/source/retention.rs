@@ -80,7 +80,7 @@ mod tests {
         assert!(view.wait_until(Duration::from_secs(120), |it| {
             it.sources.iter().any(|it| it.dropped > 0)
         }));
-        let sources = view.shared().sources();
+        let sources = view.shared().sources.all();
         assert!(sources[0].check_retained(0).is_err());
         assert!(sources[0].check_retained(2 * CHUNK_BLOCKS).is_ok());
     }
@@ -95,12 +95,18 @@ mod tests {
         let _polling = shared.polling.lock();
         let open_after_poll = || {
             crate::work::poll_sources(shared);
-            Vec::from_iter(shared.sources().iter().filter_map(|source| source.path()))
+            Vec::from_iter(shared.sources.all().iter().filter_map(|source| source.path()))
         };
         paths.iter().for_each(|path| std::fs::remove_file(path).unwrap());
         assert_eq!(open_after_poll(), paths);
-        assert!(!shared.sources().iter().any(|source| source.is_expired(Duration::ZERO)));
-        for source in shared.sources().iter() {
+        assert!(
+            !shared
+                .sources
+                .all()
+                .iter()
+                .any(|source| source.is_expired(Duration::ZERO))
+        );
+        for source in shared.sources.all().iter() {
             *source.work.lock().obsolete_since.as_mut().unwrap() -= CLOSE_TIMEOUT;
         }
         assert_eq!(open_after_poll(), paths[1..]);

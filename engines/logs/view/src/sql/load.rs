@@ -290,7 +290,7 @@ pub(super) fn load(view: &View, plan: &Plan, limit: u64, cancelled: &dyn Fn() ->
     let is_sequential = limit != u64::MAX
         || plan.has_all_fields
         || plan.fixed.contains(&FixedColumn::Line)
-        || plan.needs_order && shared.sources().len() > 1;
+        || plan.needs_order && shared.sources.all().len() > 1;
     if is_sequential {
         view.each_entry(cancelled, &mut |entry| {
             if loader.count == limit {

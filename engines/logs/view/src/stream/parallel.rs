@@ -130,7 +130,10 @@ impl View {
         cancelled: &dyn Fn() -> bool,
         mut workers: Vec<Worker<'_>>,
     ) -> Result<()> {
-        let (filters, progress) = (self.shared().set(), self.start_progress(count_blocks(&segments)));
+        let (filters, progress) = (
+            self.shared().filters.set(),
+            self.start_progress(count_blocks(&segments)),
+        );
         if detail == Detail::FieldsOnly && !filters.reads_time_or_level() {
             segments.iter_mut().for_each(Segment::skim);
         }
