@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use qd_core::{Severity, Timestamp};
-use qd_diagnosis::{Detail, Endpoint, Entity, EntityKind, Fact, RequestSource, Requests, Role, Step};
+use qd_diagnosis::{Call, Detail, Endpoint, Entity, EntityKind, Fact, RequestSource, Requests, Role, Step};
 use qd_host_model::{edges, evidence::ERROR_WINDOW};
 
 use crate::{Peer, Service, ServiceFinder, Services, Work, WorkSource, display_name, finder::entry};
@@ -198,17 +198,7 @@ fn add_peer(peers: &mut Vec<Peer>, peer: Peer) {
 fn stated_link(finder: &ServiceFinder<'_>, services: &Services, fact: &Fact) -> Option<Link> {
     let mut upstream = match &fact.detail {
         Detail::DependsOn(server) => entity_peer(services, server),
-        Detail::Calls(call) => {
-            let pid = call.server.as_ref().and_then(|server| server.pid);
-            let server = server_peer(finder, services, pid, &call.endpoint);
-            if finder.is_own_call(services, call.client.pid, server.entity.as_ref()) {
-                return None;
-            }
-            Peer {
-                failure: call.failure,
-                ..server
-            }
-        }
+        Detail::Calls(call) => finder.upstream(services, call)?,
         _ => return None,
     };
     // The age of a setting is unknown.
@@ -246,18 +236,31 @@ fn process_peer(finder: &ServiceFinder<'_>, services: &Services, pid: u32) -> Op
 
 impl ServiceFinder<'_> {
     /// Returns whether a call is that of one of qd's panes to a store. `client` is the caller's pid.
-    #[must_use]
-    pub fn is_own_call(&self, services: &Services, client: Option<u32>, server: Option<&Entity>) -> bool {
+    fn is_own_call(&self, services: &Services, client: Option<u32>, server: Option<&Entity>) -> bool {
         let client = client.and_then(|pid| self.sample.process_by_pid(pid));
         let program = || services.by_entity(server?)?.program();
         client.is_some_and(|client| crate::is_store_viewer(self.sample, client))
             && program().is_some_and(|program| program.has_role(qd_catalog::Role::Store))
     }
 
-    /// Returns the one of `services` behind a called address, or else the address. `pid` is that of its listener.
+    /// Returns the server of a call, with the call's failure. The call of one of qd's panes to a store has none.
     #[must_use]
-    pub fn peer_at(&self, services: &Services, pid: Option<u32>, endpoint: &Endpoint) -> Peer {
-        server_peer(self, services, pid, endpoint)
+    pub fn upstream(&self, services: &Services, call: &Call) -> Option<Peer> {
+        let pid = call.server.as_ref().and_then(|server| server.pid);
+        let server = server_peer(self, services, pid, &call.endpoint);
+        if self.is_own_call(services, call.client.pid, server.entity.as_ref()) {
+            return None;
+        }
+        Some(Peer {
+            failure: call.failure,
+            ..server
+        })
+    }
+
+    /// Returns the one of `services` behind a called address, or else the address.
+    #[must_use]
+    pub fn peer_at(&self, services: &Services, endpoint: &Endpoint) -> Peer {
+        server_peer(self, services, None, endpoint)
     }
 }
 

@@ -87,7 +87,7 @@ impl CallFinder<'_, '_> {
             .iter()
             .map(|(entity, profile)| (entity, &profile.upstreams));
         for (entity, upstreams) in configured.chain(remembered) {
-            let callees = upstreams.iter().map(|endpoint| self.callee_at(entity, None, endpoint));
+            let callees = upstreams.iter().map(|endpoint| self.callee_at(entity, endpoint));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, true)));
         }
         let probed = self
@@ -104,15 +104,12 @@ impl CallFinder<'_, '_> {
         for (entity, addresses) in probed.chain(connected) {
             let callees = addresses
                 .iter()
-                .map(|address| self.callee_at(entity, None, &Endpoint::Tcp(*address, None)));
+                .map(|address| self.callee_at(entity, &Endpoint::Tcp(*address, None)));
             links.extend(callees.map(|callee| Link::new(NodeKey::Service(entity.clone()), callee, false)));
         }
         for (entity, setup) in &self.input.survey.setups {
             let own = NodeKey::Service(entity.clone());
-            let callees = setup
-                .peers
-                .iter()
-                .map(|endpoint| self.callee_at(entity, None, endpoint));
+            let callees = setup.peers.iter().map(|endpoint| self.callee_at(entity, endpoint));
             let servers = callees.filter(|callee| matches!(callee, NodeKey::Service(_)) && *callee != own);
             links.extend(servers.map(|callee| Link::new(own.clone(), callee, true)));
         }
@@ -129,8 +126,7 @@ impl CallFinder<'_, '_> {
                     Detail::Calls(call) => Some(call),
                     _ => None,
                 });
-                let others = calls.filter(|call| !self.is_own_call(call));
-                links.extend(others.map(|call| self.failing_link(step, call, index)));
+                links.extend(calls.filter_map(|call| self.failing_link(step, call, index)));
             }
             self.mark_calls_to_cause(&mut links, diagnosis, index);
         }
@@ -148,7 +144,7 @@ impl CallFinder<'_, '_> {
         let Some(endpoint) = &cause.condition.endpoint else {
             return;
         };
-        let server = self.callee_at(&cause.entity, None, endpoint);
+        let server = self.callee_at(&cause.entity, endpoint);
         let is_victim = |caller: &NodeKey| {
             let mut steps = diagnosis.steps();
             matches!(caller, NodeKey::Service(entity) if steps.any(|step| step.entity == *entity))
@@ -162,14 +158,8 @@ impl CallFinder<'_, '_> {
         }
     }
 
-    fn is_own_call(&self, call: &Call) -> bool {
-        let pid = call.server.as_ref().and_then(|server| server.pid);
-        let server = self.finder.peer_at(self.services, pid, &call.endpoint);
-        self.finder
-            .is_own_call(self.services, call.client.pid, server.entity.as_ref())
-    }
-
-    fn failing_link(&self, step: &Step, call: &Call, problem: usize) -> Link {
+    fn failing_link(&self, step: &Step, call: &Call, problem: usize) -> Option<Link> {
+        let upstream = self.finder.upstream(self.services, call)?;
         let is_service = matches!(
             step.entity.kind,
             EntityKind::Unit | EntityKind::Container | EntityKind::Program
@@ -178,21 +168,17 @@ impl CallFinder<'_, '_> {
         let caller = running
             .map(|service| &service.entity)
             .or(is_service.then_some(&step.entity));
-        Link {
+        Some(Link {
             caller: caller.cloned().map_or(NodeKey::Visitors, NodeKey::Service),
-            callee: self.callee_at(
-                caller.unwrap_or(&step.entity),
-                call.server.as_ref().and_then(|server| server.pid),
-                &call.endpoint,
-            ),
-            failure: call.failure,
+            callee: self.callee(caller.unwrap_or(&step.entity), &upstream),
+            failure: upstream.failure,
             is_assumed: false,
             problem: Some(problem),
-        }
+        })
     }
 
-    fn callee_at(&self, client: &Entity, pid: Option<u32>, endpoint: &Endpoint) -> NodeKey {
-        self.callee(client, &self.finder.peer_at(self.services, pid, endpoint))
+    fn callee_at(&self, client: &Entity, endpoint: &Endpoint) -> NodeKey {
+        self.callee(client, &self.finder.peer_at(self.services, endpoint))
     }
 
     fn callee(&self, client: &Entity, peer: &Peer) -> NodeKey {
