@@ -134,4 +134,23 @@ impl Container {
     pub fn is_peer(&self, other: &Self) -> bool {
         self.id != other.id && (self.shares_project(other) || self.shares_network(other))
     }
+
+    /// Returns whether its `depends_on` in Compose has the service of `server`.
+    #[must_use]
+    pub fn needs(&self, server: &Self) -> bool {
+        let is_listed = |service: &String| self.depends_on.contains(service);
+        self.shares_project(server) && server.service.as_ref().is_some_and(is_listed)
+    }
+
+    /// Returns the names under which its peers can call it: its own, that of its Compose service, and its aliases.
+    pub fn host_names(&self) -> impl Iterator<Item = &str> {
+        let names = [&self.name].into_iter().chain(&self.service).chain(&self.aliases);
+        names.map(String::as_str)
+    }
+
+    /// Returns whether it means `server` by a host name, whether or not that runs. Names are case-sensitive here.
+    #[must_use]
+    pub fn resolves_to(&self, name: &str, server: &Self) -> bool {
+        server.host_names().any(|own| own == name) && self.is_peer(server)
+    }
 }

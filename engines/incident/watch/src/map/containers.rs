@@ -47,10 +47,7 @@ pub(super) fn server_at<'a>(client: &Entity, endpoint: &Endpoint, services: &'a 
         .and_then(|service| service.container.as_deref());
     let is_server = |server: &Container| match endpoint {
         Endpoint::Tcp(address, _) => server.addresses.iter().any(|(ip, _)| *ip == address.ip()),
-        Endpoint::Name(name, _) => {
-            let mut names = [&server.name].into_iter().chain(&server.service).chain(&server.aliases);
-            names.any(|own| own == name) && client.is_some_and(|client| client.is_peer(server))
-        }
+        Endpoint::Name(name, _) => client.is_some_and(|client| client.resolves_to(name, server)),
         _ => false,
     };
     let servers = containers(services).filter(|(_, server)| is_server(server));
@@ -86,14 +83,7 @@ pub(super) fn server_on_host<'a>(local: &Endpoint, services: &'a Services) -> Op
 pub(super) fn dependencies(services: &Services) -> Vec<(&Entity, &Entity)> {
     let mut pairs = Vec::new();
     for (caller, client) in containers(services).filter(|(_, client)| !client.is_one_off) {
-        let is_needed = |server: &Container| {
-            let is_named = server
-                .service
-                .as_ref()
-                .is_some_and(|name| client.depends_on.contains(name));
-            is_named && client.shares_project(server) && !server.is_one_off
-        };
-        let servers = containers(services).filter(|(_, server)| is_needed(server));
+        let servers = containers(services).filter(|(_, server)| client.needs(server) && !server.is_one_off);
         pairs.extend(servers.map(|(callee, _)| (caller, callee)));
     }
     pairs

@@ -10,7 +10,7 @@ use qd_host_model::{
 };
 
 use super::{
-    PORT_PROXY, awaits, depends_on, is_active, is_runtime_helper, mistakes,
+    PORT_PROXY, awaits, is_active, is_runtime_helper, mistakes,
     targets::{self, Target},
 };
 use crate::{
@@ -303,7 +303,7 @@ impl<'a> Linker<'a, '_> {
         }
         let is_reached =
             !targets::is_lookup(error) && !matches!(error.class, ErrorClass::Refused | ErrorClass::Unreachable);
-        let is_upstream = client.is_none_or(|client| !depends_on(server, client));
+        let is_upstream = client.is_none_or(|client| !server.needs(client));
         self.add_mistake(mistakes::find(self.context, client, server, port, error))
             .or(outage.filter(|_| is_upstream))
             .or_else(|| {
@@ -323,8 +323,8 @@ impl<'a> Linker<'a, '_> {
         let is_reached = !errors
             .iter()
             .any(|it| targets::is_lookup(it) || matches!(it.class, ErrorClass::Refused | ErrorClass::Unreachable));
-        for server in project.clone().filter(|it| !depends_on(it, client)) {
-            let is_declared = depends_on(client, server) || awaits(client, server);
+        for server in project.clone().filter(|server| !server.needs(client)) {
+            let is_declared = client.needs(server) || awaits(client, server);
             let may_call = is_declared || client.depends_on.is_empty() && !errors.is_empty();
             let has_replica = project
                 .clone()

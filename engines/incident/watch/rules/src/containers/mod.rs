@@ -49,10 +49,6 @@ impl<'a> Context<'a> {
     }
 }
 
-fn depends_on(client: &Container, server: &Container) -> bool {
-    client.shares_project(server) && server.service.as_ref().is_some_and(|it| client.depends_on.contains(it))
-}
-
 fn awaits(client: &Container, job: &Container) -> bool {
     client.shares_project(job) && job.service.as_ref().is_some_and(|it| client.awaited_jobs.contains(it))
 }
@@ -92,7 +88,7 @@ fn purpose(context: &Context<'_>, container: &Container) -> Purpose {
     let active = || project.clone().filter(|it| is_active(it));
     let is_server = container.has_restart_policy
         || !container.published_ports.is_empty()
-        || project.clone().any(|it| depends_on(it, container));
+        || project.clone().any(|client| client.needs(container));
     let was_killed = lifecycle.exit_code == Some(137) && lifecycle.result != RunResult::OutOfMemory;
     let has_its_port = |it: &Container| {
         it.published_ports
@@ -103,7 +99,7 @@ fn purpose(context: &Context<'_>, container: &Container) -> Purpose {
         || lifecycle.state == RunState::Exited && context.containers().any(|it| it.is_running() && has_its_port(it));
     if project.clone().any(|it| awaits(it, container)) {
         Purpose::Job
-    } else if active().any(|it| depends_on(it, container)) {
+    } else if active().any(|client| client.needs(container)) {
         Purpose::Service
     } else if !is_recent(context, container) || was_killed && active().next().is_none() || is_replaced() {
         Purpose::Unknown

@@ -3,7 +3,6 @@
 use qd_diagnosis::{Endpoint, Entity};
 use qd_host_model::Container;
 
-use super::depends_on;
 use crate::context::Context;
 
 pub(super) struct Upstreams<'a> {
@@ -35,19 +34,18 @@ impl<'a> Upstreams<'a> {
         self.configured.is_empty() && self.client.depends_on.is_empty()
     }
 
-    fn resolves_to(&self, name: &String, server: &Container) -> bool {
-        (server.name == *name || server.service.as_ref() == Some(name) || server.aliases.contains(name))
-            && self.client.is_peer(server)
-    }
-
     pub(super) fn contains(&self, server: &Container) -> bool {
-        depends_on(self.client, server) || self.configured.iter().any(|(name, _)| self.resolves_to(name, server))
+        self.client.needs(server)
+            || self
+                .configured
+                .iter()
+                .any(|(name, _)| self.client.resolves_to(name, server))
     }
 
     pub(super) fn has_port(&self, server: &Container, port: u16) -> bool {
         self.configured
             .iter()
-            .any(|(name, own)| *own == port && self.resolves_to(name, server))
+            .any(|(name, own)| *own == port && self.client.resolves_to(name, server))
     }
 
     /// Returns whether an upstream that could have a port is stopped or removed.
@@ -61,7 +59,7 @@ impl<'a> Upstreams<'a> {
         configured.chain(&self.client.depends_on).any(|name| {
             !context
                 .containers()
-                .any(|it| is_present(it) && self.resolves_to(name, it))
+                .any(|it| is_present(it) && self.client.resolves_to(name, it))
         })
     }
 }
