@@ -184,9 +184,8 @@ impl<'a> SocketIndex<'a> {
             connections: HashMap::new(),
             namespaces: HashMap::new(),
         };
-        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         for socket in sample.sockets.iter().filter(|socket| socket.protocol == Protocol::Tcp) {
-            match (socket.state, socket.local.map(canonical), socket.peer.map(canonical)) {
+            match (socket.state, socket.canonical_local(), socket.canonical_peer()) {
                 (SocketState::Listen, Some(local), _) => {
                     index
                         .listeners

@@ -120,3 +120,21 @@ pub struct Socket {
     /// The inode of its network namespace, unless that is the sampler's.
     pub namespace: Option<u64>,
 }
+
+impl Socket {
+    /// Returns its local address, with an IPv4-mapped address as IPv4. Both ends of a connection agree in this form.
+    #[must_use]
+    pub fn canonical_local(&self) -> Option<SocketAddr> {
+        self.local.map(canonical)
+    }
+
+    /// Returns its peer's address, with an IPv4-mapped address as IPv4.
+    #[must_use]
+    pub fn canonical_peer(&self) -> Option<SocketAddr> {
+        self.peer.map(canonical)
+    }
+}
+
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}

@@ -37,7 +37,6 @@ impl Peers {
     pub(crate) fn update(&mut self, sockets: &[Socket], now: Timestamp) {
         self.servers.retain(|_, seen| now.since(*seen) < RETENTION);
         self.clients.retain(|_, seen| now.since(*seen) < RETENTION);
-        let canonical = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port());
         let own = sockets
             .iter()
             .filter(|it| it.protocol == Protocol::Tcp && it.namespace.is_none());
@@ -46,7 +45,7 @@ impl Peers {
         // The sockets of a server outlive its listener.
         ports.extend(self.clients.keys().map(|(local, _)| local.port()));
         let connections = own.filter(|it| it.state != SocketState::Listen);
-        let ends = connections.filter_map(|it| Some((canonical(it.local?), canonical(it.peer?))));
+        let ends = connections.filter_map(|socket| socket.canonical_local().zip(socket.canonical_peer()));
         for (local, peer) in ends.filter(|(local, peer)| !peer.ip().is_loopback() && local.ip() != peer.ip()) {
             let limit = match peer.ip() {
                 IpAddr::V4(ip) if ip.is_private() => MAX_CLIENTS,

@@ -123,10 +123,12 @@ fn listens_at(context: &Context<'_>, process: &Process, endpoint: &Endpoint) -> 
 
 /// Returns the pairs of processes of one program that have a connection with each other.
 fn connected_members(sample: &Sample) -> BTreeSet<(ProcessId, ProcessId)> {
-    let canonical = |it: SocketAddr| (it.ip().to_canonical(), it.port());
     let sockets = sample.sockets.iter();
     let ends: HashMap<_, _> = sockets
-        .filter_map(|it| Some(((canonical(it.local?), canonical(it.peer?)), sample.process(it.owner?)?)))
+        .filter_map(|socket| {
+            let addresses = (socket.canonical_local()?, socket.canonical_peer()?);
+            Some((addresses, sample.process(socket.owner?)?))
+        })
         .collect();
     let pairs = ends
         .iter()

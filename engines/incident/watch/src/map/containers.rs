@@ -27,14 +27,13 @@ pub(super) fn read_servers(service: &Service) -> BTreeSet<SocketAddr> {
     };
     let own_ports = service.ports();
     tcp_connections(Some(pid), &mut |socket| {
-        let Some((local, peer)) = socket.local.zip(socket.peer) else {
+        let Some((local, peer)) = socket.local.zip(socket.canonical_peer()) else {
             return;
         };
-        let ip = peer.ip().to_canonical();
         // Its listeners may be hidden. A client's port is then still known by being the higher one.
         let is_outgoing = !own_ports.contains(&local.port()) && peer.port() < local.port();
-        if is_outgoing && !ip.is_loopback() {
-            servers.insert(SocketAddr::new(ip, peer.port()));
+        if is_outgoing && !peer.ip().is_loopback() {
+            servers.insert(peer);
         }
     });
     servers

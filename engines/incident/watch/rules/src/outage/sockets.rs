@@ -28,10 +28,6 @@ pub(super) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
     }
 }
 
-fn canonical(address: SocketAddr) -> SocketAddr {
-    SocketAddr::new(address.ip().to_canonical(), address.port())
-}
-
 /// Describes an address that does not answer a SYN, unless its listener's full queue is the reason.
 pub(super) fn unanswered(context: &Context<'_>, target: Target<'_>) -> Option<Observation> {
     let address = target.to_string();
@@ -65,7 +61,7 @@ fn connecting(context: &Context<'_>, network: &Network, found: &mut Vec<Observat
     {
         // A handshake with another host is visible for a round trip.
         let is_late = |peer: &SocketAddr| *time >= MIN_STALL || socket.retransmits > Some(0) || peer.ip().is_loopback();
-        if let Some(peer) = socket.peer.map(canonical).filter(is_late) {
+        if let Some(peer) = socket.canonical_peer().filter(is_late) {
             by_peer.entry(peer).or_default().push(socket);
         }
     }
@@ -110,7 +106,9 @@ pub(super) fn abandoned(context: &Context<'_>, address: SocketAddr) -> Option<Ob
         .sockets
         .iter()
         .filter(|it| it.state == SocketState::CloseWait);
-    let count = closed.filter(|it| it.local.map(canonical) == Some(address)).count();
+    let count = closed
+        .filter(|socket| socket.canonical_local() == Some(address))
+        .count();
     let listener = Target::Tcp(address, None)
         .listener(context.sample)
         .filter(|_| count > 1)?;

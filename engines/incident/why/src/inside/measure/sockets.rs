@@ -39,20 +39,19 @@ impl SocketTable {
     }
 
     fn add_tcp(&mut self, socket: &Socket, listeners: &[&Socket], previous: &Self) {
-        let (Some(local), Some(peer)) = (socket.local, socket.peer) else {
+        let (Some(local), Some(peer)) = (socket.local, socket.canonical_peer()) else {
             return;
         };
         let accepts = |it: SocketAddr| it.port() == local.port() && (it.ip().is_unspecified() || it.ip() == local.ip());
-        let ip = peer.ip().to_canonical();
         if !listeners.iter().filter_map(|it| it.local).any(accepts) {
-            self.peers.insert(socket.inode, SocketAddr::new(ip, peer.port()));
+            self.peers.insert(socket.inode, peer);
         } else if socket.inode == 0 {
             self.unaccepted += u32::from(matches!(
                 socket.state,
                 SocketState::Established | SocketState::CloseWait
             ));
         } else {
-            self.clients.insert(socket.inode, Some(ip));
+            self.clients.insert(socket.inode, Some(peer.ip()));
             // A FIN counts as one byte.
             if socket.receive_queue > 1 {
                 self.unread.insert(socket.inode, socket.receive_queue);
