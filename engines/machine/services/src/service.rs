@@ -5,7 +5,7 @@ use std::{collections::HashSet, net::SocketAddr, sync::Arc};
 use qd_catalog::{Catalog, Program};
 use qd_core::Timestamp;
 use qd_diagnosis::{CallFailure, Endpoint, Entity, ProcessName, Requests, Step};
-use qd_host_model::{Container, Process, Sample, Socket};
+use qd_host_model::{Container, Process, Protocol, Sample, Socket, SocketState};
 use qd_inspect::{ProcessDir, access::Permissions};
 
 use crate::{Server, ServiceKind, Work, display_name, main_process, servers, settings::Settings};
@@ -177,6 +177,30 @@ impl Service {
     #[must_use]
     pub fn has_pid(&self, pid: u32) -> bool {
         self.processes.iter().any(|process| process.id.pid == pid)
+    }
+
+    /// Returns whether one of its processes is known to have a socket open.
+    #[must_use]
+    pub fn owns(&self, socket: &Socket) -> bool {
+        socket.owner.is_some_and(|owner| self.has_pid(owner.pid))
+    }
+
+    /// Returns its TCP connections in both directions and all states, each with its [`Socket::canonical_peer`].
+    pub fn tcp_connections<'a>(&self, sample: &'a Sample) -> impl Iterator<Item = (SocketAddr, &'a Socket)> {
+        let sockets = sample.sockets.iter();
+        sockets
+            .filter(move |socket| socket.protocol == Protocol::Tcp && self.owns(socket))
+            .filter_map(|socket| Some((socket.canonical_peer()?, socket)))
+    }
+
+    /// Returns the peer of each of its established connections whose local port `is_served`, as the kernel lists it.
+    pub fn client_addresses(&self, sample: &Sample, is_served: impl Fn(u16) -> bool) -> Vec<SocketAddr> {
+        let sockets = sample.sockets.iter();
+        sockets
+            .filter(|socket| socket.state == SocketState::Established && self.owns(socket))
+            .filter(|socket| socket.local.is_some_and(|local| is_served(local.port())))
+            .filter_map(|socket| socket.peer)
+            .collect()
     }
 
     /// Returns whether a current finding of the severity `warn` or higher has it as its cause or as a victim.

@@ -16,7 +16,7 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_diagnosis::{Endpoint, Entity, EntityKind, text};
-use qd_host_model::{Protocol, SocketState};
+use qd_host_model::Protocol;
 
 use self::{
     history::{Caller, Neighbourhood},
@@ -234,21 +234,9 @@ impl CallerCheck<'_> {
     fn pools(&self) -> bool {
         let ports = BTreeSet::from_iter(self.service.ports());
         let mut pools = BTreeMap::<IpAddr, usize>::new();
-        for socket in self
-            .scene
-            .sample
-            .sockets
-            .iter()
-            .filter(|socket| socket.state == SocketState::Established)
-        {
-            let is_served = socket.owner.is_some_and(|owner| self.service.has_pid(owner.pid));
-            if let Some((_, peer)) = socket
-                .local
-                .zip(socket.peer)
-                .filter(|(own, _)| is_served && ports.contains(&own.port()))
-            {
-                *pools.entry(peer.ip().to_canonical()).or_default() += 1;
-            }
+        let is_served = |port: u16| ports.contains(&port);
+        for client in self.service.client_addresses(&self.scene.sample, is_served) {
+            *pools.entry(client.ip().to_canonical()).or_default() += 1;
         }
         pools.retain(|address, size| *size >= MIN_POOL_SIZE && network::is_private(*address));
         let banned = pools.into_iter().take(MAX_CALLERS).find_map(|(address, size)| {

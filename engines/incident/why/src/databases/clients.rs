@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_diagnosis::ProcessName;
-use qd_host_model::{Process, SocketState};
+use qd_host_model::Process;
 use qd_inspect::{ProcessDir, fields::bracketed_inode, sockets};
 
 use super::{row::quoted, server::Server};
@@ -66,12 +66,9 @@ pub(super) fn commonest(server: &Server<'_>, clients: &[Client]) -> Option<(Orig
 
 /// Returns the connections that the kernel lists for the server.
 pub(super) fn connected(server: &Server<'_>) -> Vec<Client> {
-    let sockets = server.scene.sample.sockets.iter().filter(|it| {
-        it.state == SocketState::Established
-            && it.owner.is_some_and(|id| server.service.has_pid(id.pid))
-            && it.local.is_some_and(|local| has_port(server, local.port()))
-    });
-    let tcp = sockets.filter_map(|it| it.peer).map(|peer| Client {
+    let is_served = |port: u16| has_port(server, port);
+    let peers = server.service.client_addresses(&server.scene.sample, is_served);
+    let tcp = peers.into_iter().map(|peer| Client {
         address: peer.to_string(),
         ..Client::default()
     });

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use qd_diagnosis::{Detail, Endpoint, EntityKind};
-use qd_host_model::{Protocol, Socket, SocketState};
+use qd_host_model::{Protocol, Sample, Socket, SocketState};
 use qd_inspect::{
     ProcessDir, RootDirectory,
     access::{Access, Credentials},
@@ -128,14 +128,10 @@ impl<'a> Origin<'a> {
 
     /// Returns the caller's TCP connections, each with its peer.
     pub(super) fn connections(&self) -> impl Iterator<Item = (SocketAddr, &'a Socket)> {
-        let tcp = self
-            .scene
-            .sample
-            .sockets
-            .iter()
-            .filter(|it| it.protocol == Protocol::Tcp);
-        tcp.filter(|it| self.owns(it))
-            .filter_map(|it| Some((canonical(it.peer?), it)))
+        let sample: &'a Sample = &self.scene.sample;
+        self.caller
+            .into_iter()
+            .flat_map(move |caller| caller.tcp_connections(sample))
     }
 
     /// Returns whether the caller sends UDP to an address, so that a TCP connection would prove nothing.
@@ -150,10 +146,7 @@ impl<'a> Origin<'a> {
     }
 
     pub(super) fn owns(&self, socket: &Socket) -> bool {
-        socket
-            .owner
-            .zip(self.caller)
-            .is_some_and(|(id, caller)| caller.has_pid(id.pid))
+        self.caller.is_some_and(|caller| caller.owns(socket))
     }
 
     pub(super) fn is_connected_to(&self, address: SocketAddr) -> bool {

@@ -6,7 +6,7 @@ use qd_diagnosis::{
     Endpoint, Entity,
     timing::{DelayKind, Exchange, LONG_POLL_TIME, LoggedLatency, Reply, SLOW_TIME, Side, Timings, Trace},
 };
-use qd_host_model::{Protocol, Socket, SocketState};
+use qd_host_model::{Socket, SocketState};
 
 use crate::{
     HopTime,
@@ -78,12 +78,9 @@ pub(crate) fn calls(scene: &Scene, service: &Service) -> Vec<ObservedCall> {
     }));
     let port = |it: &Socket| (it.protocol, it.namespace, it.local.map(|it| it.port()));
     let served = Vec::from_iter(scene.listeners().map(port));
-    for socket in scene.sample.sockets.iter().filter(|it| it.protocol == Protocol::Tcp) {
-        let is_own = socket.owner.is_some_and(|id| service.has_pid(id.pid)) && !served.contains(&port(socket));
-        let Some(peer) = socket.peer.filter(|_| is_own) else {
-            continue;
-        };
-        let endpoint = Endpoint::Tcp((peer.ip().to_canonical(), peer.port()).into(), socket.namespace);
+    let connections = service.tcp_connections(&scene.sample);
+    for (peer, socket) in connections.filter(|&(_, socket)| !served.contains(&port(socket))) {
+        let endpoint = Endpoint::Tcp(peer, socket.namespace);
         if calls.iter().all(|it| it.endpoint != endpoint) {
             let is_connecting = socket.state == SocketState::SynSent;
             calls.push(ObservedCall {
