@@ -223,9 +223,3 @@ async fn other_programs_get_a_clear_error() {
         );
     }
 }
-
-/// The entry point of the process that compiles WebAssembly for the other tests.
-#[test]
-fn serve_wasm_compiler() {
-    qd_wasm::serve_if_compiler();
-}
