@@ -5,7 +5,7 @@
 //! Rows can be read before indexing finishes. Memory use is 96 bytes per 64 KiB of log, plus a bounded cache.
 //!
 //! ```no_run
-//! use qd_core::{Now, Severity};
+//! use qd_core::{Severity, TimeContext};
 //! use qd_logs_view::{Anchor, FilterKind, Options, Pattern, Target, View, sanitize};
 //! # fn main() -> qd_logs_view::Result<()> {
 //! // Open; wake the screen's loop whenever something changed.
@@ -27,7 +27,7 @@
 //! }
 //!
 //! // Filter: counts appear in `snapshot.filters`; the screen works at once. `Screen::pending` means: draw again when woken.
-//! let now = Now::local(qd_core::Timestamp(0));
+//! let now = TimeContext::local(qd_core::Timestamp(0));
 //! let id = view.filter(FilterKind::Out, "path:/healthz", &now)?;
 //! view.enable_filter(id, false)?;
 //! view.set_level(Some(Severity::Warn));

@@ -82,9 +82,10 @@ async fn check_input(store: &Store, args: &ImportArgs) -> Result<File, Failure> 
     let mut spool = BufWriter::new(tempfile::tempfile().context(SPOOL_ERROR)?);
     let mut check = OverwriteCheck::new(store.clone());
     let mut objects = JsonObjects::new(io::stdin().lock());
-    while let Some((object, imported)) = next_key(&mut objects, args, 0)? {
+    while let Some(imported) = next_key(&mut objects, args, 0)? {
         check.add((imported.key, imported.value)).await?;
-        writeln!(spool, "{object}").context(SPOOL_ERROR)?;
+        spool.write_all(objects.text()).context(SPOOL_ERROR)?;
+        writeln!(spool).context(SPOOL_ERROR)?;
     }
     // Standard input carries the keys, so it cannot carry a confirmation.
     if let Some(keys) = check.finish("key").await? {
@@ -97,12 +98,12 @@ async fn check_input(store: &Store, args: &ImportArgs) -> Result<File, Failure> 
     Ok(file)
 }
 
-/// Returns the next object with its key. A failure states that `written` keys were imported before it.
+/// Returns the next key. A failure states that `written` keys were imported before it.
 fn next_key(
     objects: &mut JsonObjects<impl Read>,
     args: &ImportArgs,
     written: usize,
-) -> Result<Option<(Value, ImportedKey)>, Failure> {
+) -> Result<Option<ImportedKey>, Failure> {
     let next = objects.next_object();
     let failure =
         |cause: &dyn Display| Failure::failed(format!("line {}: {cause}; {written} keys were imported", objects.line));
@@ -110,7 +111,7 @@ fn next_key(
         return Ok(None);
     };
     let imported = ImportedKey::parse(&object, args).map_err(|error| failure(&error))?;
-    Ok(Some((object, imported)))
+    Ok(Some(imported))
 }
 
 /// Writes the keys of `input`, and returns their number.
@@ -119,7 +120,7 @@ async fn write_keys(store: &Store, args: &ImportArgs, input: impl Read) -> Resul
     let (mut bytes, mut written) = (0, 0);
     let mut granted_leases = BTreeMap::new();
     let mut objects = JsonObjects::new(input);
-    while let Some((_, ImportedKey { key, value, ttl, lease })) = next_key(&mut objects, args, written)? {
+    while let Some(ImportedKey { key, value, ttl, lease }) = next_key(&mut objects, args, written)? {
         let size = key.len() + value.len();
         if batch.len() == BATCH_PAIRS || bytes + size > BATCH_BYTES {
             (written, bytes) = (written + batch.len(), 0);
