@@ -11,6 +11,8 @@ mod memory;
 mod tests;
 
 // These are dependencies for their features alone.
+#[cfg(feature = "console")]
+use qd_shared_features as _;
 use {ciborium as _, vte as _};
 
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The man page lists commands in this order.
