@@ -17,7 +17,8 @@ use {ciborium as _, vte as _};
 
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The man page lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
-    "host" ["compare", "kernel", "why", "top"] => qd_front_host::FRONT, qd_front_compare::FRONT, qd_front_kernel::FRONT;
+    "host" ["compare", "db", "kernel", "why", "top"] =>
+        qd_front_host::FRONT, qd_front_compare::FRONT, qd_front_database::FRONT, qd_front_kernel::FRONT;
     "mcp" => qd_front_mcp::FRONT;
     "fleet" => qd_front_fleet::FRONT;
     "probe" ["traffic"] => qd_front_traffic::FRONT, qd_front_probe::FRONT;
