@@ -1,0 +1,125 @@
+//! The statements, replication and tables of a server.
+
+use serde::{Deserialize, Serialize};
+
+use crate::statement::Statement;
+
+/// The origin of a ranking of statements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StatementSource {
+    /// pg_stat_statements, or the Performance Schema's digests.
+    Statistics,
+    /// qd's samples of the active sessions.
+    Samples,
+}
+
+/// The statements that take a server's time now, the heaviest first.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Statements {
+    /// The origin of the figures.
+    pub source: StatementSource,
+    /// The length of the period that they cover.
+    pub seconds: f64,
+    /// The statements.
+    pub rows: Vec<StatementLoad>,
+}
+
+/// The load of one statement.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct StatementLoad {
+    /// The statement.
+    pub statement: Statement,
+    /// Its database.
+    pub database: String,
+    /// The mean number of sessions that were running it.
+    pub load: f64,
+    /// Its executions per second.
+    pub calls_per_second: Option<f64>,
+    /// The mean duration of an execution.
+    pub mean_seconds: Option<f64>,
+    /// The mean number of rows that an execution returned or changed.
+    pub rows_per_call: Option<f64>,
+    /// Its commonest wait in the samples.
+    pub wait: Option<String>,
+    /// Its commonest client in the samples.
+    pub client: Option<String>,
+}
+
+/// A server's part in replication.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Replication {
+    /// Whether it follows another server.
+    pub is_replica: bool,
+    /// Whether it refuses writes.
+    pub is_read_only: bool,
+    /// Its replicas, sources, slots and archiver.
+    pub links: Vec<ReplicationLink>,
+}
+
+/// The kind of a [`ReplicationLink`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LinkKind {
+    /// A server that follows this one.
+    Replica,
+    /// A server that this one follows.
+    Source,
+    /// A replication slot.
+    Slot,
+    /// The archiver of the log.
+    Archiver,
+}
+
+/// Something that sends, receives or retains a server's log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplicationLink {
+    /// Its kind.
+    pub kind: LinkKind,
+    /// Its name or address.
+    pub name: String,
+    /// Its state in the server's words, such as `streaming, async` or `IO: Yes, SQL: No`.
+    pub state: String,
+    /// Its lag in time.
+    pub lag_seconds: Option<f64>,
+    /// Its lag in bytes, or the log that a slot retains.
+    pub lag_bytes: Option<u64>,
+    /// Its last error, without literals.
+    pub error: Option<String>,
+}
+
+/// The tables of a server.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Tables {
+    /// The database that was read. MySQL's tables are read for all databases at once.
+    pub database: Option<String>,
+    /// The databases that can be chosen.
+    pub databases: Vec<String>,
+    /// The number of tables, which exceeds that of the rows if the smallest are left out.
+    pub total: u64,
+    /// The tables, the largest first.
+    pub rows: Vec<TableStats>,
+}
+
+/// The size and use of one table.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct TableStats {
+    /// Its schema, which MySQL calls a database.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// Its size with its indexes.
+    pub bytes: Option<u64>,
+    /// The change of that size since the first reading.
+    pub growth_bytes_per_second: Option<f64>,
+    /// The estimated number of rows.
+    pub live_rows: Option<u64>,
+    /// The estimated number of dead rows.
+    pub dead_rows: Option<u64>,
+    /// The sequential scans since the statistics were reset.
+    pub scans: Option<u64>,
+    /// The index scans since then.
+    pub index_scans: Option<u64>,
+    /// The time since the last vacuum.
+    pub vacuum_age_seconds: Option<f64>,
+}
