@@ -166,6 +166,8 @@ fn json_layout(head: &[u8], extent: Extent) -> Option<Layout> {
                 table::header_row(&row).is_some() || row.iter().any(table::is_time) || survey::is_list_of_lines(&row);
             is_log && matches!(next, None | Some(b'\n'))
         }
+        // Text has `{}` too, and a conversion would drop the comments before it.
+        Event::Document(first) if is_empty(&first) && !parser.is_in_array => false,
         Event::Document(first) => match classify(&first) {
             FirstLine::Export => true,
             kind => is_json_sequence(&mut parser, head, extent, &first, kind)?,

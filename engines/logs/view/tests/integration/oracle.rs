@@ -142,6 +142,14 @@ proptest! {
 }
 
 #[test]
+fn text_with_empty_objects_keeps_its_first_lines() {
+    for braces in ["{}{}", "{}{", "{\n}\n{}"] {
+        let log = Log::new(format!("#apple\n{braces}\npear\npear\n"));
+        assert_eq!(log.lines("apple"), ["#apple"], "{braces}");
+    }
+}
+
+#[test]
 fn a_log_of_several_chunks() {
     check(
         &generate(&[(0, 500), (1, 20_000), (2, 300), (0, 300), (1, 10_000)], 1),
