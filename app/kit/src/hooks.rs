@@ -10,8 +10,8 @@ use qd_mux::Mode;
 use qd_tty::{InputEvent, KeyEvent, Rect, Size};
 
 use crate::{
-    Canvas, Chart, Choice, Context, Cursor, Edited, FilterPrompt, Focus, Form, InputError, Line, Prompt, RowSource,
-    Scroll, Sort, TableAreas, View,
+    Canvas, Chart, Choice, Context, Cursor, Edited, FilterPrompt, Focus, Form, InputError, Line, Prompt, Row,
+    RowSource, Scroll, Sort, TableAreas, View,
     capability::{Absent, Capability},
 };
 
@@ -19,6 +19,12 @@ use crate::{
 pub trait RowHooks<V: View = Self> {
     /// Returns the rows of a tab that is too long for [`View::rows`]. The view filters them, and they are not sorted.
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<V::Item>> {
+        None
+    }
+
+    /// Returns one row for each item of a tab whose [`View::rows`] are folded or form a tree. The kit lists these
+    /// instead while the tab is filtered or sorted.
+    fn flat_rows(&self, tab: usize) -> Option<Vec<Row<V::Item>>> {
         None
     }
 

@@ -72,8 +72,8 @@ pub fn opened_pane(action: &Action) -> Option<&PaneSpec> {
 pub fn pane_access(spec: &PaneSpec) -> Option<Access> {
     let option = |name: &str| spec.args.get(name).map(String::as_str);
     let is_changing = match spec.kind.as_str() {
-        "container" | "files" | "fleet" | "guests" | "host" | "kernel" | "kube" | "logs" | "search" | "service"
-        | "traffic" | "why" => false,
+        "container" | "db" | "files" | "fleet" | "guests" | "host" | "kernel" | "kube" | "logs" | "search"
+        | "service" | "traffic" | "why" => false,
         "diagnostics" => option("ruff").is_some_and(|program| program != "off"),
         // Without an address, the pane runs a store of its own.
         "kv" => ["etcd", "pd", "redis"].iter().all(|name| option(name).is_none()),

@@ -5,7 +5,7 @@ use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, MouseButton, MouseKind};
 use super::{
     ResourcePane,
     commands::{Command, movements},
-    rows_of,
+    flat_rows, rows_of,
 };
 use crate::{
     ActionSpec, Choice, Column, FilterPrompt, InputError, Outcome, Prompt, Scroll, View,
@@ -275,7 +275,7 @@ impl<V: View> ResourcePane<V> {
             return self.view.filter_hooks().complete_filter(text, &self.cx);
         }
         // The listed rows are already narrowed by the unfinished term.
-        let (columns, rows) = (&self.tab().columns, self.view.rows(self.cx.tab()));
+        let (columns, rows) = (&self.tab().columns, flat_rows(&self.view, self.cx.tab()));
         FilterPrompt::complete(
             text,
             &Column::schema(columns),

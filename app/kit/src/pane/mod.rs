@@ -19,7 +19,7 @@ use qd_mux::Mode;
 use qd_tty::{Rect, Size};
 
 use crate::{
-    Column, Context, Focus, InputError, PaneEvent, RowSource, Sort, Tab, TimeCursor, View,
+    Column, Context, Focus, InputError, PaneEvent, Row, RowSource, Sort, Tab, TimeCursor, View,
     context::{DetailState, Modal, TabState},
     format,
     hooks::HookAccess,
@@ -64,6 +64,11 @@ pub struct ResourcePane<V: View> {
 
 fn rows_of<'a, V: View>(view: &'a V, tab: usize, stored: &'a dyn RowSource<V::Item>) -> &'a dyn RowSource<V::Item> {
     view.row_hooks().row_source(tab).unwrap_or(stored)
+}
+
+/// Returns the rows that filters and sorting apply to.
+fn flat_rows<V: View>(view: &V, tab: usize) -> Vec<Row<V::Item>> {
+    view.row_hooks().flat_rows(tab).unwrap_or_else(|| view.rows(tab))
 }
 
 /// Returns the order of a filter's first `sort:` term. A field without a column gets an index that marks no heading.
@@ -209,7 +214,9 @@ impl<V: View> ResourcePane<V> {
             && view.row_hooks().row_source(tab).is_none()
             && (current.is_none() || current != *version)
         {
-            (*rows, *version) = (view.rows(tab), current);
+            let is_flat = filter.is_some() || table.sort_column.is_some();
+            *rows = if is_flat { flat_rows(view, tab) } else { view.rows(tab) };
+            *version = current;
             *total = rows.len();
             if let Some((_, filter)) = filter {
                 rows.retain(|row| filter.matches(&row.fields(columns)));
@@ -263,7 +270,7 @@ impl<V: View> ResourcePane<V> {
                 self.cx.warn_of_filter_order(text);
             }
         } else {
-            let (columns, rows) = (&self.tab().columns, self.view.rows(self.cx.tab()));
+            let (columns, rows) = (&self.tab().columns, flat_rows(&self.view, self.cx.tab()));
             let filter = Filter::checked(
                 text,
                 &Column::schema_with_rows(columns, &rows),
