@@ -18,6 +18,7 @@ mod history;
 mod hooks;
 pub mod incident;
 mod kind;
+mod loader;
 pub mod log_scheme;
 mod opener;
 mod pane;
@@ -41,6 +42,7 @@ pub use hooks::{MonitorHooks, RecordingHooks, RootViewHooks, ScreenHooks, Search
 pub use kind::{
     Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
 };
+pub use loader::HistoryLoader;
 pub use opener::PaneOpener;
 pub use pane::{Pane, part_id, unsupported};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};

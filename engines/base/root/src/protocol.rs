@@ -53,6 +53,8 @@ pub enum Worker {
     Etcd,
     /// Reaches a Redis of this machine.
     Redis,
+    /// Reads the activity of a PostgreSQL, PgBouncer or MySQL of this machine.
+    Database,
 }
 
 impl Worker {
@@ -64,6 +66,7 @@ impl Worker {
             Self::Traffic => "traffic-worker",
             Self::Etcd => "etcd-worker",
             Self::Redis => "redis-worker",
+            Self::Database => "database-worker",
         }
     }
 }

@@ -2,7 +2,6 @@
 
 mod incidents;
 mod live;
-mod loader;
 
 use std::{collections::BTreeMap, ops::Range, path::PathBuf, sync::Arc};
 
@@ -10,7 +9,7 @@ use qd_core::{Handle, Timestamp, Wake};
 use qd_history::{Second, ServiceHistory};
 use qd_history_store::HistoryStore;
 use qd_host_model::{Change, HostSnapshot};
-use qd_pane::{OpenContext, PendingLoads, Recording, Refused, incident::Incident};
+use qd_pane::{HistoryLoader, OpenContext, PendingLoads, Recording, Refused, incident::Incident};
 use qd_recorder::{Reader, Recorder, RecorderError};
 use qd_watch::{
     HostFacts,
@@ -20,7 +19,6 @@ use qd_watch::{
 
 pub(crate) use incidents::service_key;
 use live::LiveSource;
-use loader::Loader;
 
 /// A snapshot with the changes and facts that were known at its time.
 #[derive(Clone, Default)]
@@ -28,6 +26,19 @@ pub(crate) struct HostData {
     pub(crate) snapshot: Arc<HostSnapshot>,
     pub(crate) changes: Arc<[Change]>,
     pub(crate) facts: HostFacts,
+}
+
+impl HostData {
+    fn from_notice(text: String) -> Self {
+        let snapshot = HostSnapshot {
+            notice: Some(text),
+            ..HostSnapshot::default()
+        };
+        Self {
+            snapshot: Arc::new(snapshot),
+            ..Self::default()
+        }
+    }
 }
 
 impl From<(HostSnapshot, Arc<[Change]>, HostFacts)> for HostData {
@@ -71,7 +82,7 @@ enum Origin {
 pub(crate) struct HostSource {
     origin: Origin,
     /// The loader of the past, while a time is chosen.
-    loader: Option<Loader>,
+    loader: Option<HistoryLoader<HostData>>,
     loads: PendingLoads,
     wake: Wake,
 }
@@ -106,13 +117,13 @@ impl HostSource {
         self.loader = Some(loader);
     }
 
-    fn start_loader(&self) -> Loader {
+    fn start_loader(&self) -> HistoryLoader<HostData> {
         let wake = Arc::clone(&self.wake);
         match &self.origin {
-            Origin::Live(live) => Loader::start(self.data(), wake, live.history_reader()),
+            Origin::Live(live) => HistoryLoader::start(self.data(), wake, HostData::from_notice, live.history_reader()),
             Origin::Replay(recording) => {
                 let path = recording.path.clone();
-                Loader::start(HostData::default(), wake, move |at| {
+                HistoryLoader::start(HostData::default(), wake, HostData::from_notice, move |at| {
                     (load_with_facts(at, None, Storage::File(&path)).into(), None)
                 })
             }

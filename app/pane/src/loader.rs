@@ -7,49 +7,38 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::{Timestamp, Wake};
-use qd_host_model::HostSnapshot;
-use qd_pane::{LoadGuard, panic_message};
 
-use super::HostData;
+use crate::{LoadGuard, panic_message};
 
 /// How long the state of another time stays on the screen during a load. Without it, scrubbing would flicker.
 const STALE_PERIOD: Duration = Duration::from_millis(250);
 
 /// The time that the pane wants, and the last result.
-struct LoadState {
+struct LoadState<T> {
     wanted: Option<Timestamp>,
     /// The load of `wanted`, until the thread takes it.
     guard: Option<LoadGuard>,
-    data: HostData,
+    data: T,
     /// Since when the thread has been working on its next result, unless the snapshot is the wanted one.
     stale_since: Option<Instant>,
 }
 
 /// The handle of a loading thread, which ends when this is dropped.
-pub(super) struct Loader {
-    state: Arc<Mutex<LoadState>>,
+pub struct HistoryLoader<T> {
+    state: Arc<Mutex<LoadState<T>>>,
     /// Wakes the thread. There is none if it could not be started.
     requests: Option<mpsc::SyncSender<()>>,
-    loading: HostData,
+    loading: T,
 }
 
-fn notice(text: String) -> HostData {
-    let snapshot = HostSnapshot {
-        notice: Some(text),
-        ..HostSnapshot::default()
-    };
-    HostData {
-        snapshot: Arc::new(snapshot),
-        ..HostData::default()
-    }
-}
-
-impl Loader {
+impl<T: Clone + Default + Send + 'static> HistoryLoader<T> {
     /// Starts with the snapshot `shown`. `load` returns a snapshot, and the delay after which to load it again.
-    pub(super) fn start(
-        shown: HostData,
+    /// `notice` returns the snapshot that shows an error.
+    pub fn start(
+        shown: T,
         wake: Wake,
-        load: impl Fn(Timestamp) -> (HostData, Option<Duration>) + Send + 'static,
+        notice: fn(String) -> T,
+        load: impl Fn(Timestamp) -> (T, Option<Duration>) + Send + 'static,
     ) -> Self {
         let state = Arc::new(Mutex::new(LoadState {
             wanted: None,
@@ -58,19 +47,20 @@ impl Loader {
             stale_since: None,
         }));
         let (shared, (requests, receiver)) = (Arc::clone(&state), mpsc::sync_channel(1));
-        let thread = std::thread::Builder::new().name("qd-host-history".to_owned());
-        let started = thread.spawn(move || serve(&shared, &receiver, &wake, load));
+        let thread = std::thread::Builder::new().name("qd-history".to_owned());
+        let started = thread.spawn(move || serve(&shared, &receiver, &wake, notice, load));
         if let Err(error) = &started {
             state.lock().data = notice(format!("cannot start the thread that loads history: {error}"));
         }
         Self {
             state,
             requests: started.is_ok().then_some(requests),
-            loading: HostData::default(),
+            loading: T::default(),
         }
     }
 
-    pub(super) fn request(&mut self, at: Timestamp, guard: LoadGuard) {
+    /// Loads the snapshot at a time, unless that was requested last. The guard is held until it is ready.
+    pub fn request(&mut self, at: Timestamp, guard: LoadGuard) {
         let mut state = self.state.lock();
         if let Some(requests) = &self.requests
             && state.wanted.replace(at) != Some(at)
@@ -81,19 +71,20 @@ impl Loader {
         }
     }
 
-    /// Returns the last result, or a snapshot without state while a load is slow.
-    pub(super) fn data(&self) -> HostData {
+    /// Returns the last result, or the default while a load is slow.
+    pub fn data(&self) -> T {
         let state = self.state.lock();
         let is_slow = state.stale_since.is_some_and(|since| since.elapsed() > STALE_PERIOD);
-        HostData::clone(if is_slow { &self.loading } else { &state.data })
+        T::clone(if is_slow { &self.loading } else { &state.data })
     }
 }
 
-fn serve(
-    state: &Mutex<LoadState>,
+fn serve<T>(
+    state: &Mutex<LoadState<T>>,
     requests: &mpsc::Receiver<()>,
     wake: &Wake,
-    load: impl Fn(Timestamp) -> (HostData, Option<Duration>),
+    notice: fn(String) -> T,
+    load: impl Fn(Timestamp) -> (T, Option<Duration>),
 ) {
     let mut retry = None;
     while requests.recv_timeout(retry.unwrap_or(Duration::MAX)) != Err(mpsc::RecvTimeoutError::Disconnected) {
