@@ -29,6 +29,7 @@ BENCHMARKS = [
     Suite("host", f"{BENCH}/host.py sample --seconds 30", programs=("btop",)),
     Suite("host-log", f"{BENCH}/host.py log --seconds 30"),
     script("why", ("nginx", "redis-server", "nft", "curl"), needs_root=True),
+    script("database", ("pg_ctlcluster", "pg_activity", "ip", "setpriv", "tmux"), needs_root=True),
     script("deploy", ("nginx", "awk"), needs_root=True),
     Suite("oci", f"{BENCH}/oci.py", programs=("runc", "busybox"), needs_root=True, needs_oci_runtime=True),
     Suite("kube", None, f"{BENCH}/kube.py", (*CLUSTER, "k9s"), needs_root=True),

@@ -37,6 +37,8 @@ REAL = "python3 tests/real"
 REGISTRY = ("docker-registry", "skopeo", "umoci", "busybox")
 DAEMONS = (*REGISTRY, "podman", "dockerd", "docker", "runc", "tmux")
 CLUSTER = ("etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager", "kubectl", "openssl", "tmux")
+DATABASES = f"{REAL}/database/databases.py"
+DATABASE_TOOLS = ("ip", "openssl", "setpriv", "tmux")
 # Names that tests/run installs so that no Rust test is skipped, whichever suites run.
 RUST_TESTS_NEED = ("c++", "c++filt", "clang", "emacs", "emulator", "etcd", "etcdctl", "ip", "iptables", "mc", "node", "npm", "perf", "ping",
                    "redis-server", "rg", "ruff", "ssh", "typescript", "zellij")
@@ -103,6 +105,13 @@ SUITES = [
         Suite("host-idle", None, f"{REAL}/host/host_faults.py idle 600", ("tmux",), needs_root=True, needs_idle_machine=True),
         Suite("host-peers", f"{REAL}/host/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True, needs_idle_machine=True),
         Suite("kernel-rust", None, f"{REAL}/kernel/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
+    ]),
+    *covering(fronts("database", "host", "mcp"), [
+        Suite("database-postgres", f"{DATABASES} postgres", programs=(*DATABASE_TOOLS, "pg_ctlcluster", "pgbouncer"), needs_root=True),
+        # Debian puts no pg_walsummary on PATH, so that program leads to conda-forge's without hiding any other.
+        Suite("database-postgres18", f"{DATABASES} postgres18", programs=(*DATABASE_TOOLS, "pg_walsummary"), needs_root=True),
+        Suite("database-mariadb", f"{DATABASES} mariadb", programs=(*DATABASE_TOOLS, "mariadbd", "mariadb"), needs_root=True),
+        Suite("database-mysql", f"{DATABASES} mysql", programs=(*DATABASE_TOOLS, "mysqld", "mysql"), needs_root=True),
     ]),
     *covering(fronts("host"), [
         Suite("before-restart", f"{REAL}/repair/before_restart.py", needs_root=True, is_slow=True,
@@ -267,8 +276,8 @@ SUITES = [
               needs_root=True, is_slow=True),
     ], files=("assets/guide/*",), installs=("ssh", "journalctl")),
     *covering(fronts("*"), [
-        Suite("json-fields", f"{REAL}/release/json_fields.py", programs=(*CLUSTER, *DAEMONS, "etcdctl", "git", "redis-server"),
-              needs_root=True, installs=("node", "systemctl", "ssh")),
+        Suite("json-fields", f"{REAL}/release/json_fields.py", needs_root=True, installs=("node", "systemctl", "ssh"),
+              programs=(*CLUSTER, *DAEMONS, "etcdctl", "git", "pg_ctlcluster", "redis-server")),
     ], files=("tests/compat/json.txt", "tests/compat/interface.txt", "assets/guide/pods.md", "engines/machine/kernel/tests/kernel/data/*",
               "engines/machine/probe/tests/objects/*")),
     *covering(fronts("*"), [

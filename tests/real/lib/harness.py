@@ -26,6 +26,7 @@ HOME_VARIABLE = "QD_TEST_CONTAINER_HOME"
 # The cgroups that become the root of the cgroup namespace, separated by colons.
 CGROUPS_VARIABLE = "QD_TEST_CONTAINER_CGROUPS"
 CLONE_NEWCGROUP = 0x02000000
+AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 
 T = TypeVar("T")
 Result = subprocess.CompletedProcess[str]

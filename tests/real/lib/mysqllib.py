@@ -1,9 +1,11 @@
-"""Prepares Oracle's MySQL, whose programs have the same names as MariaDB's."""
+"""Prepares MariaDB and Oracle's MySQL, whose programs have the same names."""
 
 import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+from real.lib.harness import AS_NOBODY, run
 
 # Looked up at import, because a test may replace PATH later.
 SERVER, CLIENT = (str(Path(shutil.which(name) or name).resolve()) for name in ("mysqld", "mysql"))
@@ -20,3 +22,10 @@ def initialize(directory: str) -> list[str]:
     subprocess.run([*command, "--initialize-insecure", "--log-error-verbosity=1"], check=True)
     # The X protocol's socket does not have its usual name, and sorts before the tests' own.
     return [*command, "--bind-address=127.0.0.1", "--mysqlx-bind-address=127.0.0.1", f"--mysqlx-socket={directory}-x.sock"]
+
+
+def initialize_mariadb(directory: str) -> list[str]:
+    """Creates a data directory that root enters through the socket, and returns the command that serves it."""
+    options = "--no-defaults", f"--datadir={directory}", "--innodb-log-file-size=8M", "--innodb-use-native-aio=0"
+    run(*AS_NOBODY, "mariadb-install-db", *options, "--force", "--skip-test-db")
+    return [*AS_NOBODY, "mariadbd", *options, "--bind-address=127.0.0.1"]

@@ -19,11 +19,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from real.lib import mysqllib
+from real.lib import mysqllib, postgreslib
+from real.lib.harness import AS_NOBODY
 
 QD = os.path.abspath(os.environ.get("QD", "target/release/qd"))
 DATA = "/run"
-AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 LITERAL = "marmalade"
 HOST, CONTAINER = "192.0.2.1", "192.0.2.2"
 TIMEOUT = 120
@@ -65,10 +65,10 @@ def why(port: int, *phrases: str) -> None:
 
 
 def start_postgres():
-    run(*AS_NOBODY, "initdb", "--no-sync", "--auth-local=peer", "--auth-host=reject", f"{DATA}/pg")
+    server = postgreslib.initialize(postgreslib.debian_programs(), f"{DATA}/pg", "reject")
     with open(f"{DATA}/pg/pg_hba.conf", "a") as rules:
         print(f"host all all {CONTAINER}/32 trust", file=rules)
-    start(*AS_NOBODY, "postgres", "-D", f"{DATA}/pg", "-k", DATA, "-F", "-h", "*")
+    start(*server)
     psql = (*AS_NOBODY, "psql", "-XAtq", "-h", DATA)
     until("", *psql, "postgres", "-c", "create database shop")
     return (*psql, "shop")
@@ -108,9 +108,7 @@ def lock_from_container(psql: tuple[str, ...]) -> None:
 
 
 def start_mariadb(*settings):
-    options = ("--no-defaults", f"--datadir={DATA}/my", "--innodb-log-file-size=8M", "--innodb-use-native-aio=0")
-    run(*AS_NOBODY, "mariadb-install-db", *options, "--force", "--skip-test-db")
-    start(*AS_NOBODY, "mariadbd", *options, f"--socket={DATA}/my.sock", "--bind-address=127.0.0.1", *settings)
+    start(*mysqllib.initialize_mariadb(f"{DATA}/my"), f"--socket={DATA}/my.sock", *settings)
     client = ("mariadb", "--no-defaults", "-N", "-S", f"{DATA}/my.sock")
     until("", *client, "-e", "create database shop")
     return (*client, "shop")
@@ -164,10 +162,7 @@ def mysql() -> None:
 
 def pgbouncer() -> None:
     psql = start_postgres()
-    Path("users.txt").write_text('"nobody" ""\n')
-    Path("pool.ini").write_text(f"[databases]\nshop = host={DATA} pool_size=1\n[pgbouncer]\nlisten_addr = 127.0.0.1\n"
-                                f"unix_socket_dir = {DATA}\nauth_type = trust\nauth_file = users.txt\nquery_wait_timeout = 0\n")
-    start(*AS_NOBODY, "pgbouncer", "pool.ini")
+    start(*postgreslib.configure_pgbouncer(DATA))
     until("1", *psql, "-p6432", "-c", "select 1")
     why(6432, "showed no")
     for _ in range(3):
