@@ -23,6 +23,24 @@ pub enum DatabaseError {
     /// The server asked for a password, and the login has none.
     #[error("it requires a password")]
     PasswordRequired,
+    /// The user's settings for a local server are invalid or unsupported.
+    #[error("{0}")]
+    Settings(String),
+    /// TLS could not be set up, or is not safe enough for the password. The text names the setting to change.
+    #[error("{0}")]
+    Tls(String),
+    /// The server's authentication method, or a statement, needs something that qd does not do.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The request is about a database server's own work, and the server is PgBouncer.
+    #[error("not supported on PgBouncer; use the PostgreSQL server behind it")]
+    UnsupportedByPooler,
+    /// A cancel was requested for an idle session.
+    #[error("it runs no statement, so a cancel would do nothing; terminate it instead")]
+    NothingToCancel,
+    /// A session's statement cannot be explained safely.
+    #[error(transparent)]
+    NotExplainable(#[from] crate::views::ExplainRefusal),
     /// The login would see only its own sessions.
     #[error("this login cannot see other users' sessions; it lacks {missing}")]
     Unprivileged {
@@ -46,11 +64,15 @@ pub enum DatabaseError {
     /// The connection could not be opened, or was lost.
     #[error("{0}")]
     Io(String),
+    /// MySQL lists no table, and may hide some from the login.
+    #[error("this login sees no table; it needs SELECT on the databases to list")]
+    NoVisibleTables,
 }
 
 impl From<io::Error> for DatabaseError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error.to_string())
+        // The streams below the protocol libraries wrap their own errors.
+        error.downcast().unwrap_or_else(|error| Self::Io(error.to_string()))
     }
 }
 
