@@ -1,8 +1,10 @@
-//! `qd compare` on log files.
+//! `qd compare` on log files, and on the processes of a test.
+
+use std::{fs, io::Read, process::Stdio};
 
 use serde_json::Value;
 
-use crate::harness::House;
+use crate::harness::{House, service_command};
 
 /// Returns five minutes of an access log. `respond` gives the status and milliseconds of each request for the cart.
 fn access_log(hour: u32, respond: impl Fn(usize) -> (u16, usize)) -> String {
@@ -87,4 +89,51 @@ fn an_error_never_has_the_status_of_worse() {
     );
     assert!(house.fails(&["compare", "-", "-"], 2).contains("only one"));
     assert!(house.fails(&["compare", "nonesuch-service"], 2).contains("not found"));
+}
+
+#[test]
+fn durations_without_a_unit_are_compared_by_their_ratio() {
+    let log = |hour: u32, duration: usize| {
+        let line = |second: usize| {
+            let time = format!("2026-01-01T{hour}:{:02}:{:02}Z", second / 60, second % 60);
+            let duration = duration + second % 3;
+            format!(r#"{{"time":"{time}","method":"GET","path":"/cart","status":200,"duration":{duration}}}"#) + "\n"
+        };
+        String::from_iter((0..300).map(line))
+    };
+    let house = House::new();
+    let paths = [house.file("a.log", &log(10, 20)), house.file("b.log", &log(11, 420))];
+    let [fast, slow] = paths.each_ref().map(|path| path.to_str().unwrap());
+    let output = house.run(&["compare", fast, slow]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("times as slow") && !text.contains(" ms"), "{text}");
+    house.ok(&["compare", slow, fast]);
+}
+
+#[test]
+fn servers_with_one_command_are_two_services_that_their_directories_name() {
+    const SERVER: &str =
+        "import socket, sys\nlistener = socket.create_server(('127.0.0.1', 0))\nprint(flush=True)\nsys.stdin.read()";
+    // The servers end when their standard input closes.
+    const START: &str =
+        "exec 3<&0; for app in shop blog; do (cd $app/backend && exec python3 server.py <&3) & done; wait";
+    let house = House::new();
+    for application in ["shop", "blog"] {
+        let directory = house.path().join(application).join("backend");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("server.py"), SERVER).unwrap();
+    }
+    let mut command = service_command("sh");
+    command.args(["-c", START]).current_dir(house.path());
+    let mut parent = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    // Each prints a newline once it listens.
+    parent.stdout.as_mut().unwrap().read_exact(&mut [0; 2]).unwrap();
+    let house = house.env("QD_HOST_SCOPE", &parent.id().to_string());
+    let output = house.run(&["compare", "shop-backend", "blog-backend", "--json"]);
+    drop(parent.stdin.take());
+    parent.wait().unwrap();
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!([&json["baseline"], &json["service"]], ["shop-backend", "blog-backend"]);
 }

@@ -62,7 +62,7 @@ impl Host {
         self.sampler.wait_for_workers(WORKER_TIMEOUT);
         self.earlier = std::mem::replace(&mut self.sample, Arc::new(self.sampler.sample()));
         let machine = qd_repair::Machine::read(Arc::clone(&self.sample), None, String::new());
-        self.services = machine.services().read_apart(&self.sample);
+        self.services = machine.services();
     }
 
     fn machine(&self) -> Machine<'_> {
@@ -114,6 +114,18 @@ impl Host {
                 format!("{path} was switched to {target}, but the service is not known to run that: restart it");
             judgement.report.obstruct(obstacle);
             (judgement.has_change, judgement.is_final) = (false, true);
+        }
+    }
+
+    /// Withholds "no worse" if the requests may be those of another application too.
+    fn check_applications(&self, report: &mut Report, name: &str, instances: &[&Service]) {
+        if instances
+            .iter()
+            .any(|service| service.may_mix_applications(&self.sample))
+        {
+            report.obstruct(format!(
+                "{name} cannot be told from other programs with its command, whose directories are hidden: use sudo"
+            ));
         }
     }
 
@@ -171,6 +183,9 @@ pub(crate) fn check_config(args: &CompareArgs) -> Result<CheckConfig, Failure> {
 pub(crate) fn judge_deploy(args: &CompareArgs) -> Result<Report, Failure> {
     let (name, started) = (args.service.as_str(), Instant::now());
     let mut check = DeployCheck::new(check_config(args)?);
+    if args.wait && args.at.is_none() {
+        check = check.with_gate(filter::now().at);
+    }
     let (mut host, mut progress) = (Host::read(LOAD_INTERVAL), Progress::default());
     // A program that no manager knows is not listed once it has ended.
     let mut ended = Vec::new();
@@ -186,9 +201,10 @@ pub(crate) fn judge_deploy(args: &CompareArgs) -> Result<Report, Failure> {
         };
         if let Some(first) = found.first() {
             let mut judgement = host.judge(&mut check, name, &found);
-            if args.at.is_none() {
+            if args.at.is_none() && found.iter().any(|service| service.main().is_some()) {
                 host.check_pending_release(&mut judgement, &found);
             }
+            host.check_applications(&mut judgement.report, name, &found);
             let Judgement {
                 mut report,
                 has_change,
@@ -230,5 +246,9 @@ pub(crate) fn compare_pair(args: &CompareArgs, other: &str) -> Result<Report, Fa
         )));
     }
     let services = [(args.service.as_str(), &baseline[..]), (other, &judged[..])];
-    Ok(compare_services(host.machine(), services, &period, args.ignore_latency))
+    let mut report = compare_services(host.machine(), services, &period, args.ignore_latency);
+    for (name, instances) in services {
+        host.check_applications(&mut report, name, instances);
+    }
+    Ok(report)
 }

@@ -97,6 +97,9 @@ pub struct RouteTally {
     /// The durations of those that succeeded or were redirected. A quick failure would hide a slow success.
     #[serde(skip_serializing_if = "Histogram::is_empty")]
     pub durations: Histogram,
+    /// The same for durations whose unit is unknown, read as seconds. Only their ratios have a meaning.
+    #[serde(skip_serializing_if = "Histogram::is_empty")]
+    pub unitless_durations: Histogram,
     /// The requests whose calls to upstreams are known.
     #[serde(skip_serializing_if = "is_zero")]
     pub traced: u32,
@@ -148,6 +151,7 @@ impl RouteTally {
         }
         self.unseen += other.unseen;
         self.durations.merge(&other.durations);
+        self.unitless_durations.merge(&other.unitless_durations);
         for (status, count) in other.statuses.iter() {
             self.statuses.add(status, count, MAX_STATUSES);
         }
@@ -159,7 +163,8 @@ impl RouteTally {
     /// Frees unused memory, and returns an estimate of the bytes that it owns.
     pub(crate) fn shrink(&mut self) -> usize {
         // A short key owns about as much as its entry takes.
-        self.durations.0.shrink() + 2 * (self.statuses.shrink() + self.calls.shrink())
+        let histograms = self.durations.0.shrink() + self.unitless_durations.0.shrink();
+        histograms + 2 * (self.statuses.shrink() + self.calls.shrink())
     }
 
     pub(crate) fn map_texts(&mut self, replace: &dyn Fn(&str) -> String) {

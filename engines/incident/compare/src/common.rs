@@ -49,6 +49,7 @@ impl CommonFields {
                 // The geometric mean lies between the two, whatever their ratio.
                 Fault::SlowerThan(Duration::try_from_secs_f64((before * after).sqrt().max(after / 10.0)).ok()?)
             }
+            Difference::SlowerByRatio { .. } => return None,
             Difference::Rejects { .. } => Fault::Outcome(Outcome::Rejected),
             _ => Fault::Outcome(Outcome::Failed),
         };

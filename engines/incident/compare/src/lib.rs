@@ -20,7 +20,7 @@ pub use crate::{
     check::{CheckConfig, DeployCheck, Judgement, Subject, deploys::deploy_at, is_settled},
     common::CommonFields,
     files::{FileSide, compare_files},
-    logs::{Machine, WorkLogs, log_source},
+    logs::{Machine, WorkLogs, is_local_host, log_source},
     neighbours::find_neighbours,
     pair::compare_services,
     proxy::{Addresses, Attribution, ProxyLog, is_proxy},

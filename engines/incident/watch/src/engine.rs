@@ -204,7 +204,7 @@ impl SamplingLoop<'_> {
         let mut link = HistoryLink::for_session(HistoryStore::global(), second_of(self.clock.now().wall));
         while self.sleep_until(Instant::now()) {
             if channel.wait(STOP_CHECK_INTERVAL) {
-                let message: HelperMessage = channel.receive()?;
+                let message = HelperMessage::receive(&channel)?;
                 self.publish_containers(&message.containers());
                 let mut received = message.update;
                 link.receive(&message.history, second_of(received.sample.time));

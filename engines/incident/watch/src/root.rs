@@ -42,6 +42,9 @@ pub(crate) struct HelperMessage {
     /// A message of a [`HistoryLink`]. It is empty until the session has sent one.
     #[serde(deserialize_with = "empty_if_missing")]
     pub(crate) history: Vec<u8>,
+    /// [`Sample::applications`] as JSON.
+    #[serde(deserialize_with = "empty_if_missing")]
+    applications: Vec<u8>,
 }
 
 /// The session's message after a sample. An older helper reads only its conditions, and an older session sends only those.
@@ -85,10 +88,22 @@ impl HelperMessage {
         };
         let containers = serde_json::to_vec(&Vec::from_iter(containers.iter().map(to_wire))).unwrap_or_default();
         Self {
+            applications: serde_json::to_vec(&update.sample.applications()).unwrap_or_default(),
             update,
             containers,
             history,
         }
+    }
+
+    /// Receives the next message.
+    pub(crate) fn receive(channel: &Channel) -> io::Result<Self> {
+        Ok(channel.receive::<Self>()?.with_applications())
+    }
+
+    fn with_applications(mut self) -> Self {
+        let applications = serde_json::from_slice(&self.applications).unwrap_or_default();
+        Arc::make_mut(&mut self.update.sample).restore_applications(applications);
+        self
     }
 
     pub(crate) fn containers(&self) -> Vec<Arc<Container>> {
@@ -208,7 +223,7 @@ pub fn root_sample() -> Option<Arc<Sample>> {
     let channel = qd_root::current()?.host(HostRequest::Watch { may_trace: false }).ok()?;
     // The owners are read in the background, and may miss the first sample.
     channel.receive::<RootUpdate>().ok()?;
-    Some(channel.receive::<RootUpdate>().ok()?.sample)
+    Some(HelperMessage::receive(&channel).ok()?.update.sample)
 }
 
 /// Serves a session's request inside the root helper. Fails when the request does, or the session closes the channel.
@@ -279,6 +294,29 @@ mod tests {
         let older: String = postcard::from_bytes(&postcard::to_vec(&message).unwrap()).unwrap();
         let newer: SessionMessage = postcard::from_bytes(&postcard::to_vec(&older).unwrap()).unwrap();
         assert_eq!((newer.conditions, newer.history), (message.conditions, Vec::new()));
+    }
+
+    #[test]
+    fn applications_reach_the_session_and_an_older_helper_sends_none() {
+        let mut sample = Sample::default();
+        sample.processes.push(Arc::default());
+        let applications = vec![(ProcessId::default(), Arc::<str>::from("blog"))];
+        sample.restore_applications(applications.clone());
+        let update = RootUpdate {
+            sample: Arc::new(sample),
+            findings: Vec::new(),
+            events: Vec::new(),
+            changes: None,
+            facts: Vec::new(),
+        };
+        let older = postcard::to_vec(&update).unwrap();
+        let newer = postcard::to_vec(&HelperMessage::new(update, &[], Vec::new())).unwrap();
+        for (bytes, expected) in [(older, Vec::new()), (newer, applications)] {
+            let message = postcard::from_bytes::<HelperMessage>(&bytes)
+                .unwrap()
+                .with_applications();
+            assert_eq!(message.update.sample.applications(), expected);
+        }
     }
 
     #[test]

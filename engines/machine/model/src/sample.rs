@@ -71,6 +71,24 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Returns the processes that have an application. A serialized sample lacks those, so they are stored beside it.
+    #[must_use]
+    pub fn applications(&self) -> Vec<(ProcessId, Arc<str>)> {
+        let processes = self.processes.iter();
+        processes
+            .filter_map(|process| Some((process.id, process.info.application.clone()?)))
+            .collect()
+    }
+
+    /// Adds the result of [`Self::applications`] to a sample that has been deserialized.
+    pub fn restore_applications(&mut self, applications: Vec<(ProcessId, Arc<str>)>) {
+        for (id, name) in applications {
+            if let Ok(index) = self.processes.binary_search_by_key(&id, |process| process.id) {
+                Arc::make_mut(&mut Arc::make_mut(&mut self.processes[index]).info).application = Some(name);
+            }
+        }
+    }
+
     /// Returns the process that has this pid now.
     #[must_use]
     pub fn process_by_pid(&self, pid: u32) -> Option<&Arc<Process>> {

@@ -13,6 +13,13 @@ use crate::names::script;
 
 /// Ends a walk through parents if reused pids form a cycle.
 const MAX_TREE_DEPTH: usize = 64;
+/// Ends the instance of a program that is named after its application, because another one has the same command.
+const APPLICATION_SUFFIX: &str = "-application";
+
+/// Returns whether a program's entity has the name of its application rather than that of its script or process.
+pub(crate) fn is_application(entity: &Entity) -> bool {
+    entity.kind == EntityKind::Program && entity.instance.ends_with(APPLICATION_SUFFIX)
+}
 
 /// Returns the parent of a process, its parent and so on.
 pub fn ancestors<'a>(sample: &'a Sample, process: &Process) -> impl Iterator<Item = &'a Arc<Process>> + use<'a> {
@@ -28,7 +35,7 @@ pub fn main_process<'a>(sample: &'a Sample, process: &'a Arc<Process>) -> &'a Ar
     let is_generic = || {
         [Role::Shell, Role::Runtime]
             .into_iter()
-            .any(|role| Catalog::current().has_role(&info.name, role))
+            .any(|role| Catalog::current().has_role(info.display_name(), role))
     };
     let runs_same_program = |parent: &&Arc<Process>| {
         parent.info.name == info.name && (parent.info.command == info.command || !is_generic())
@@ -70,6 +77,12 @@ pub fn service_entity(sample: &Sample, process: &Arc<Process>, name_of: &dyn Fn(
     main.info.command.hash(&mut hasher);
     // A restart keeps the parent and the command. The hash is too short to confirm a guess of a secret in that.
     entity.instance = format!("{}-{:x}", main.ppid, hasher.finish() as u16);
+    // The process of a stored finding lacks its application.
+    let sampled = sample.process(main.id).unwrap_or(main);
+    if let Some(application) = sampled.info.application.as_deref() {
+        application.clone_into(&mut entity.name);
+        entity.instance.push_str(APPLICATION_SUFFIX);
+    }
     entity
 }
 

@@ -79,6 +79,18 @@ impl<'a> ServiceFinder<'a> {
         self
     }
 
+    /// Returns the sample.
+    #[must_use]
+    pub fn sample(&self) -> &'a Sample {
+        self.sample
+    }
+
+    /// Returns the containers of [`Self::with_containers`].
+    #[must_use]
+    pub fn containers(&self) -> &'a [Arc<Container>] {
+        self.containers
+    }
+
     /// Returns the entity of the service that a process belongs to.
     #[must_use]
     pub fn entity_of(&self, process: &Arc<Process>) -> Entity {
@@ -111,6 +123,8 @@ impl<'a> ServiceFinder<'a> {
             EntityKind::Program => {
                 let mut words = process.info.command.iter().flatten().chain([&process.info.name]);
                 let may_belong = words.any(|word| word.contains(&entity.name))
+                    || crate::entity::is_application(entity)
+                        && main_process(self.sample, process).info.application.is_some()
                     || crate::entity::master(self.sample, process).is_some();
                 may_belong && self.entity_of(process) == *entity
             }

@@ -23,7 +23,6 @@ mod servers;
 mod service;
 pub mod settings;
 mod stores;
-mod twins;
 mod uncalled;
 mod work;
 

@@ -47,6 +47,8 @@ const JAVA_OPTIONS_WITH_VALUE: [&str; 8] = [
 pub fn display_name<'a>(entity: &'a Entity, main: Option<&'a Process>) -> &'a str {
     if entity.kind != EntityKind::Program {
         return entity.guest_name().unwrap_or(entity.short_name());
+    } else if crate::entity::is_application(entity) {
+        return &entity.name;
     }
     let from_entity = || has_script_extension(&entity.name).then(|| name_from_path(&entity.name))?;
     main.and_then(application)
@@ -190,7 +192,7 @@ fn name_from_path(path: &str) -> Option<&str> {
 }
 
 /// Returns the name of the application that a directory belongs to: `/srv/shop/releases/42` gives `shop`.
-pub(crate) fn name_from_directory(path: &str) -> Option<&str> {
+fn name_from_directory(path: &str) -> Option<&str> {
     let mut parts = path.rsplit('/');
     // The directory of a release is named after its time or number.
     let is_layout = |name: &&str| {

@@ -8,7 +8,10 @@ use qd_diagnosis::{CallFailure, Endpoint, Entity, EntityKind, ProcessName, Reque
 use qd_host_model::{Container, Process, Protocol, Sample, Socket, SocketState};
 use qd_inspect::{ProcessDir, access::Permissions, view::FileView};
 
-use crate::{JudgedDeploy, Server, ServiceKind, Work, display_name, main_process, servers, settings::Settings};
+use crate::{
+    JudgedDeploy, Server, ServiceKind, Work, display_name, entity::is_application, main_process, servers,
+    settings::Settings,
+};
 
 /// A unit, container or program, which may be dead. A port whose owner is hidden is a service named `port N`.
 #[derive(Debug, Clone, Default)]
@@ -35,10 +38,12 @@ pub struct Service {
     pub problem: Option<Step>,
     /// Its recent deploy, with the comparison of its work before and after.
     pub judged_deploy: Option<Arc<JudgedDeploy>>,
-    /// The aliases of its unit.
+    /// The aliases of its unit, or the other supervised programs that its processes may belong to.
     pub declared_names: Vec<String>,
     /// Its name in a supervisor, if that has been read.
     pub supervised_name: Option<String>,
+    /// Whether its supervisor has another program with the same command, if that has been read.
+    pub has_twin: bool,
     /// Whether it is only installed or has ended normally, so that a service of the same name that runs comes first.
     pub is_unused: bool,
 }
@@ -84,7 +89,23 @@ impl Service {
     /// Returns the name that is shown. See [`display_name`].
     #[must_use]
     pub fn name(&self) -> &str {
-        display_name(&self.entity, self.main().map(Arc::as_ref))
+        // The sample alone does not show a twin that has been down since sampling began.
+        let is_lone_twin = self.has_twin && self.declared_names.is_empty() && !is_application(&self.entity);
+        match &self.supervised_name {
+            Some(name) if is_lone_twin && self.entity.kind == EntityKind::Program => name,
+            _ => display_name(&self.entity, self.main().map(Arc::as_ref)),
+        }
+    }
+
+    /// Returns whether its processes may be those of several applications, whose directories are hidden. It reads /proc.
+    #[must_use]
+    pub fn may_mix_applications(&self, sample: &Sample) -> bool {
+        if self.entity.kind != EntityKind::Program || is_application(&self.entity) {
+            return false;
+        }
+        let instances = self.read_instances(sample);
+        let has_several = instances.len() > 1 || !self.declared_names.is_empty();
+        has_several && instances.iter().any(|instance| instance.directory.is_none())
     }
 
     /// Returns the name of its virtual machine, if it is a guest.

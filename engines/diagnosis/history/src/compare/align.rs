@@ -45,6 +45,14 @@ impl Route {
         self.name == OTHER_ROUTES || self.name == ALL_ROUTES
     }
 
+    /// Replaces its durations by those without a unit.
+    fn use_unitless_durations(&mut self) {
+        let steps = self.steps.iter_mut().map(|(_, tally)| tally);
+        for tally in steps.chain([&mut self.before, &mut self.after]) {
+            tally.durations = std::mem::take(&mut tally.unitless_durations);
+        }
+    }
+
     fn add_step(&mut self, interval: &Interval, tally: &RouteTally) {
         self.after.merge(tally);
         match self.steps.last_mut() {
@@ -64,6 +72,8 @@ pub(super) struct Aligned<'a> {
     pub(super) routes: Vec<Route>,
     pub(super) total: Route,
     pub(super) restart_failures: u64,
+    /// Whether the durations are in an unknown unit.
+    pub(super) is_unitless: bool,
 }
 
 fn parent(route: &str) -> Option<&str> {
@@ -168,6 +178,11 @@ impl<'a> Aligned<'a> {
             }
         }
         ALL_ROUTES.clone_into(&mut total.name);
+        let is_untimed = total.before.durations.is_empty() && total.after.durations.is_empty();
+        let is_unitless = is_untimed && !total.before.unitless_durations.is_empty();
+        if is_unitless {
+            (routes.values_mut().chain([&mut total])).for_each(Route::use_unitless_durations);
+        }
         let named = routes.into_iter().map(|(name, route)| Route {
             name: name.to_owned(),
             ..route
@@ -181,6 +196,7 @@ impl<'a> Aligned<'a> {
             routes: named.collect(),
             total,
             restart_failures,
+            is_unitless,
         };
         (aligned.total.before.requests > 0).then_some(aligned)
     }
@@ -202,12 +218,16 @@ impl<'a> Aligned<'a> {
     /// Returns a route's figures before and after.
     pub(super) fn figures(&self, route: &Route) -> [Figures; 2] {
         let [before, after] = self.rates(route);
+        let seconds = |tally: &RouteTally, quantile: f64| {
+            let time = tally.durations.quantile(quantile).filter(|_| !self.is_unitless);
+            time.map(|time| time.as_secs_f64())
+        };
         [(&route.before, before), (&route.after, after)].map(|(tally, rate)| Figures {
             requests: tally.requests.into(),
             failed: tally.failed.into(),
             rate: rate.per_second(),
-            p50: tally.durations.quantile(0.5).map(|time| time.as_secs_f64()),
-            p95: tally.durations.quantile(0.95).map(|time| time.as_secs_f64()),
+            p50: seconds(tally, 0.5),
+            p95: seconds(tally, 0.95),
         })
     }
 

@@ -6,13 +6,15 @@ use super::{
     Difference, Neighbours, Setting, Uncertainty,
     align::{Aligned, Route},
     rise::{Rise, RiseTest, outer_thirds, sum},
-    statistics::{Share, chance_of_higher_rate, chance_of_rise},
+    statistics::{Share, chance_of_higher_rate, chance_of_rise, mid_p_limit},
 };
 use crate::{Histogram, RouteTally};
 
 /// The chance of a false alarm in one look at all routes. Durations are less independent than outcomes.
 const PROOF_CHANCE: f64 = 0.002;
 const DOUBT_CHANCE: f64 = 0.005;
+/// A stall is as rare and as harmful as a failure, so a few of them withhold "no worse" until more is known.
+const STALL_DOUBT_CHANCE: f64 = 0.05;
 /// Until then, a slow route cannot be told from a cold cache.
 const START_SECONDS: i64 = 50;
 /// After a fall, the median and the higher quantiles must stay up for this long. A cache's last misses are a slow tail.
@@ -56,8 +58,12 @@ const THRESHOLDS: [Threshold; 7] = [
     threshold(0.9, 2.0, 50),
     threshold(0.95, 2.5, 100),
     threshold(0.98, 3.0, 250),
-    threshold(0.99, 4.0, 1000),
+    STALL,
 ];
+/// A wait far beyond any usual duration, as for a timeout of DNS.
+const STALL: Threshold = threshold(0.99, 4.0, 1000);
+/// Without a unit, no least time keeps a trivial slowdown from counting, so the factors are larger.
+const UNITLESS_THRESHOLDS: [Threshold; 3] = [threshold(0.5, 2.0, 0), threshold(0.9, 5.0, 0), threshold(0.98, 20.0, 0)];
 
 /// The delay that a change of the load can explain.
 #[derive(Clone, Copy)]
@@ -84,7 +90,9 @@ impl Threshold {
 /// The judge of one source's durations.
 pub(super) struct LatencyJudge<'a> {
     setting: &'a Setting,
+    is_unitless: bool,
     proof_chance: f64,
+    stall_proof_chance: f64,
     is_warming: bool,
     allowance: Allowance,
     /// The service's own load, if that has risen.
@@ -150,9 +158,16 @@ impl<'a> LatencyJudge<'a> {
             .routes
             .iter()
             .filter(|route| route.before.durations.count() >= MIN_DURATIONS);
+        // A route with at most one stall cannot give an alarm, so it takes no part of the chance (Tarone's correction).
+        let stalling = tested.clone().filter(|route| {
+            let usual = route.before.durations.quantile(STALL.quantile).unwrap_or_default();
+            route.after.durations.count_above(STALL.limit(usual, Allowance::NONE)) > 1
+        });
         Self {
             setting,
+            is_unitless: aligned.is_unitless,
             proof_chance: PROOF_CHANCE / tested.count().max(1) as f64,
+            stall_proof_chance: PROOF_CHANCE / stalling.count().max(1) as f64,
             is_warming: setting.is_starting(WARM_UP_SECONDS) && is_warming(aligned),
             allowance: Allowance {
                 factor: factors.fold(1.0, f64::max).min(1000.0),
@@ -160,6 +175,24 @@ impl<'a> LatencyJudge<'a> {
             },
             own_load,
         }
+    }
+
+    fn thresholds(&self) -> &'static [Threshold] {
+        if self.is_unitless {
+            &UNITLESS_THRESHOLDS
+        } else {
+            &THRESHOLDS
+        }
+    }
+
+    /// Returns a quantile of a route's earlier durations. Without a unit, a logged 0 may be anything up to 1.
+    fn usual(&self, route: &Route, quantile: f64) -> Option<Duration> {
+        let usual = route.before.durations.quantile(quantile)?;
+        Some(if self.is_unitless && usual.is_zero() {
+            Duration::from_secs(1)
+        } else {
+            usual
+        })
     }
 
     /// Runs the test of one threshold, unless no request exceeds it.
@@ -170,11 +203,16 @@ impl<'a> LatencyJudge<'a> {
         allowance: Allowance,
         run: impl FnOnce(&RiseTest<'_>) -> Option<T>,
     ) -> Option<T> {
-        let limit = threshold.limit(route.before.durations.quantile(threshold.quantile)?, allowance);
+        let limit = threshold.limit(self.usual(route, threshold.quantile)?, allowance);
         if route.after.durations.count_above(limit) == 0 {
             return None;
         }
         let before = above(&route.before.durations, limit);
+        let chances = if threshold.added >= STALL.added {
+            (mid_p_limit(before, self.stall_proof_chance), STALL_DOUBT_CHANCE)
+        } else {
+            (self.proof_chance, DOUBT_CHANCE)
+        };
         run(&RiseTest {
             before,
             count: &|tally| above(&tally.durations, limit),
@@ -182,7 +220,7 @@ impl<'a> LatencyJudge<'a> {
             looks_like_warm_up: &|head, tail| {
                 above(&head.durations, limit).ratio() >= MIN_COLD_SHARE && has_warmed(head, tail)
             },
-            chances: (self.proof_chance, DOUBT_CHANCE),
+            chances,
             warm_up_end: self.setting.warm_up_end(WARM_UP_SECONDS),
             min_level_seconds: if threshold.quantile > 0.5 {
                 MIN_LEVEL_SECONDS.1
@@ -200,11 +238,12 @@ impl<'a> LatencyJudge<'a> {
                 Some(test.after_warm_up(&route.steps))
             })
         };
-        let level = THRESHOLDS
+        let level = self
+            .thresholds()
             .iter()
             .filter_map(after_warm_up)
             .min_by_key(|steps| steps.len())?;
-        let rises = THRESHOLDS.iter().filter_map(|threshold| {
+        let rises = self.thresholds().iter().filter_map(|threshold| {
             let rise = self.with_test(route, threshold, allowance, |test| {
                 test.judge_level(&route.steps, level)
             })?;
@@ -226,11 +265,22 @@ impl<'a> LatencyJudge<'a> {
             (!is_level && self.is_warming).then_some(Uncertainty::Falling),
             route.is_mixed().then_some(Uncertainty::OtherPaths),
         ];
-        Some(Difference::Slower {
-            quantile,
-            before: route.before.durations.quantile(quantile)?.as_secs_f64(),
-            after: sum(rise.steps).durations.quantile(quantile)?.as_secs_f64(),
-            uncertainty: reasons.into_iter().flatten().next(),
+        let uncertainty = reasons.into_iter().flatten().next();
+        let before = self.usual(route, quantile)?.as_secs_f64();
+        let after = sum(rise.steps).durations.quantile(quantile)?.as_secs_f64();
+        Some(if self.is_unitless {
+            Difference::SlowerByRatio {
+                quantile,
+                factor: after / before,
+                uncertainty,
+            }
+        } else {
+            Difference::Slower {
+                quantile,
+                before,
+                after,
+                uncertainty,
+            }
         })
     }
 

@@ -121,6 +121,8 @@ fn harm(route: &RouteComparison) -> u64 {
             after,
             ..
         } => (after - before) * (1.0 - quantile),
+        // The route is taken to need 10 ms.
+        Difference::SlowerByRatio { quantile, factor, .. } => 0.01 * factor * (1.0 - quantile),
         _ => 0.0,
     };
     (route.differences.iter().map(harm).sum::<f64>() * 1e6) as u64
@@ -187,6 +189,33 @@ fn accounts_for_failures(route: &RouteComparison, total: &RouteComparison) -> bo
     failures.any(|difference| difference.is_regression() || has_most)
 }
 
+/// Names the route behind a proven rise of the whole service's failures, if no route has a proof of its own.
+///
+/// The rise has passed its test already, so the route that has a third of the failures needs only to be suspect.
+fn attribute_failures(comparison: &mut Comparison) {
+    let total = &comparison.total;
+    let is_proven = |difference: &Difference| matches!(difference, Difference::Fails { uncertainty: None, .. });
+    if !total.differences.iter().any(is_proven) || comparison.routes.iter().any(RouteComparison::is_worse) {
+        return;
+    }
+    let is_suspect =
+        |route: &RouteComparison| route.source == total.source && 3 * route.after.failed >= total.after.failed;
+    // The routes are sorted by their harm.
+    let suspect = comparison.routes.iter_mut().enumerate().find_map(|(index, route)| {
+        let is_suspect = is_suspect(route);
+        match route.differences.first_mut()? {
+            Difference::Fails { uncertainty, .. } if is_suspect && *uncertainty == Some(Uncertainty::Chance) => {
+                Some((index, uncertainty))
+            }
+            _ => None,
+        }
+    });
+    if let Some((index, uncertainty)) = suspect {
+        *uncertainty = None;
+        comparison.routes[..=index].rotate_right(1);
+    }
+}
+
 fn route_doubts(comparison: &Comparison) -> impl Iterator<Item = Doubt> {
     comparison.routes.iter().chain([&comparison.total]).filter_map(|row| {
         Some(Doubt::Route {
@@ -247,6 +276,7 @@ pub fn compare(before: &Side<'_>, after: &Side<'_>, circumstances: &Circumstance
         comparison.routes.truncate(MAX_LISTED_ROUTES);
         let totals = join_sources(judged.iter().map(|source| source.total.clone()));
         comparison.total = totals.into_iter().next().unwrap_or_default();
+        attribute_failures(&mut comparison);
         if (comparison.routes.iter()).any(|row| accounts_for_failures(row, &comparison.total)) {
             comparison.total.differences.clear();
         }

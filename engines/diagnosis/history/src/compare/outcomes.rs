@@ -5,7 +5,7 @@ use super::{
     align::{Aligned, Route},
     exceptions::Sighting,
     rise::{Rise, RiseTest, sum},
-    statistics::{Rate, Share, chance_of_higher_rate, chance_of_rise},
+    statistics::{Rate, Share, chance_of_higher_rate, chance_of_rise, mid_p_limit},
 };
 use crate::RouteTally;
 
@@ -126,10 +126,11 @@ impl OutcomeJudge<'_> {
         let before = self.usual_failures(route);
         let count = exception.map_or(0, |new| new.failures_on(route));
         let eased = NEW_EXCEPTION_CHANCES.iter().rfind(|(min_count, _)| count >= *min_count);
+        let proof_chance = mid_p_limit(before, self.proof_chance(failed));
         let (chances, min_rise) = match eased {
             Some((_, chance)) => ((*chance, 1.0), 0.0),
-            None if count > 0 => ((self.proof_chance(failed), 1.0), MIN_FAILED_RISE),
-            None => ((self.proof_chance(failed), DOUBT_CHANCE), MIN_FAILED_RISE),
+            None if count > 0 => ((proof_chance, 1.0), MIN_FAILED_RISE),
+            None => ((proof_chance, DOUBT_CHANCE), MIN_FAILED_RISE),
         };
         let Rise { steps, uncertainty } =
             self.with_test(before, failed, min_rise, chances, |test| test.judge(&route.steps))?;

@@ -141,6 +141,15 @@ pub enum Difference {
         /// Present unless it is a regression.
         uncertainty: Option<Uncertainty>,
     },
+    /// It takes longer, by durations whose unit is unknown.
+    SlowerByRatio {
+        /// The quantile that shows it.
+        quantile: f64,
+        /// The ratio of that quantile after to before.
+        factor: f64,
+        /// Present unless it is a regression.
+        uncertainty: Option<Uncertainty>,
+    },
     /// It redirects requests that it used to serve, which may be intended.
     Redirects {
         /// The share after the change, from 0 to 1.
@@ -175,9 +184,10 @@ impl Difference {
     #[must_use]
     pub fn is_regression(&self) -> bool {
         match self {
-            Self::Fails { uncertainty, .. } | Self::Rejects { uncertainty, .. } | Self::Slower { uncertainty, .. } => {
-                uncertainty.is_none()
-            }
+            Self::Fails { uncertainty, .. }
+            | Self::Rejects { uncertainty, .. }
+            | Self::Slower { uncertainty, .. }
+            | Self::SlowerByRatio { uncertainty, .. } => uncertainty.is_none(),
             _ => false,
         }
     }

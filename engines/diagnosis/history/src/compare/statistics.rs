@@ -71,6 +71,14 @@ pub(super) fn chance_of_rise(low: Share, high: Share) -> f64 {
     sum
 }
 
+/// Returns the limit for [`chance_of_rise`] at which the test has about the given `level` of false alarms.
+///
+/// Fisher's test is far stricter than its level for an event that never occurred before. Lancaster's mid-p corrects
+/// that, and is then half of Fisher's value.
+pub(super) fn mid_p_limit(before: Share, level: f64) -> f64 {
+    if before.hits == 0 { 2.0 * level } else { level }
+}
+
 /// A number of requests in a number of seconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rate {

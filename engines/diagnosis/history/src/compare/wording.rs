@@ -79,6 +79,10 @@ impl Difference {
                     latency(after)
                 ),
             },
+            &Self::SlowerByRatio { quantile, factor, .. } if quantile > 0.5 => {
+                format!("is {} as slow at p{:.0}", times(factor), quantile * 100.0)
+            }
+            Self::SlowerByRatio { factor, .. } => format!("is {} as slow", times(*factor)),
             Self::Redirects { share } => format!("now redirects {}", percent(*share)),
             Self::Silent => "had steady traffic, and now has none".to_owned(),
             Self::MoreCalls {
@@ -97,7 +101,10 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.clause())?;
         match self {
-            Self::Fails { uncertainty, .. } | Self::Rejects { uncertainty, .. } | Self::Slower { uncertainty, .. } => {
+            Self::Fails { uncertainty, .. }
+            | Self::Rejects { uncertainty, .. }
+            | Self::Slower { uncertainty, .. }
+            | Self::SlowerByRatio { uncertainty, .. } => {
                 uncertainty.map_or(Ok(()), |reason| write!(f, ", but {reason}"))
             }
             _ => Ok(()),

@@ -1,6 +1,6 @@
 //! The rates of found regressions and of false alarms, at 5 requests a second.
 
-use qd_history::Neighbours;
+use qd_history::{Neighbours, Verdict};
 
 use crate::simulation::{ROUTES, Request, Service};
 
@@ -94,8 +94,60 @@ fn nine_in_ten_regressions_are_found_within_a_minute_on_the_right_route() {
 }
 
 #[test]
+fn subtle_regressions_do_not_pass_a_gate_and_are_found_on_the_right_route() {
+    let regressions: [(usize, Scenario<'_>); 4] = [
+        (
+            1,
+            ("a header too big", &|r| {
+                fail(r, r.is_new_on(1) && r.draw < 0.12, 502, None)
+            }),
+        ),
+        (
+            0,
+            ("a timeout of DNS", &|r| {
+                delay(r, r.is_new_on(0) && r.draw < 0.05, 5000.0)
+            }),
+        ),
+        (
+            1,
+            ("no unit", &|r| {
+                r.is_unitless = true;
+                delay(r, r.is_new_on(1), 3.0 * r.millis);
+            }),
+        ),
+        (
+            4,
+            ("a pool runs dry", &|r| {
+                let share = if r.is_new_on(4) { 0.3 } else { 0.01 };
+                fail(r, r.second >= 20 && r.draw < share, 500, None);
+            }),
+        ),
+    ];
+    let mut missed = Vec::new();
+    for (index, (route, (name, alter))) in (0..).zip(regressions) {
+        let mut found_in_a_minute = 0;
+        for seed in 0..seeds() {
+            // The period before is as long as that of `qd compare`. A gate ends at its first verdict after a minute.
+            let service = Service::run(1000 * index + seed, 5.0, -600..180, alter);
+            let mut comparisons = (60..=180).step_by(5).map(|now| service.compare_at(now));
+            let decided = comparisons.find(|comparison| comparison.verdict != Verdict::CannotTell);
+            match decided.filter(|decided| decided.regressions_text().starts_with(ROUTES[route].0)) {
+                Some(found) => found_in_a_minute += u64::from(found.seconds_after <= 60),
+                None => missed.push(name),
+            }
+        }
+        eprintln!("{name}: {found_in_a_minute} of {} in a minute", seeds());
+    }
+    eprintln!("missed: {missed:?}");
+    assert!(
+        missed.len() as u64 * 10 <= regressions.len() as u64 * seeds(),
+        "{missed:?}"
+    );
+}
+
+#[test]
 fn at_most_one_in_fifty_harmless_changes_is_called_worse_however_often_it_is_asked() {
-    let harmless: [Scenario<'_>; 15] = [
+    let harmless: [Scenario<'_>; 20] = [
         ("nothing", &|_| {}),
         ("steady errors", &|r| fail(r, r.draw < 0.04, 500, Some(7))),
         ("a rare exception", &|r| fail(r, r.draw < 0.002, 500, Some(7))),
@@ -132,6 +184,16 @@ fn at_most_one_in_fifty_harmless_changes_is_called_worse_however_often_it_is_ask
         }),
         ("a busy neighbour", &|r| {
             delay(r, r.second >= 0, 1.5 * r.millis + 20.0 * r.draw)
+        }),
+        ("a rare failure of one route", &|r| {
+            fail(r, r.route == ROUTES[1].0 && r.draw < 0.01, 502, None)
+        }),
+        ("rare failures of all routes", &|r| fail(r, r.draw < 0.005, 502, None)),
+        ("steady stalls", &|r| delay(r, r.draw < 0.004, 5000.0)),
+        ("no unit", &|r| r.is_unitless = true),
+        ("a cold cache without a unit", &|r| {
+            r.is_unitless = true;
+            delay(r, r.is_new_on(0) && r.draw < coldness(r, 15.0), 200.0);
         }),
     ];
     let mut alarms = Vec::new();

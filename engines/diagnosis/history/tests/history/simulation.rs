@@ -26,6 +26,8 @@ pub(crate) struct Request {
     pub(crate) status: u16,
     pub(crate) exception: Option<u64>,
     pub(crate) is_dropped: bool,
+    /// Whether the log has its duration as a bare number.
+    pub(crate) is_unitless: bool,
     /// A random number from 0 to 1.
     pub(crate) draw: f64,
 }
@@ -75,6 +77,7 @@ impl Service {
                 status: 200,
                 exception: None,
                 is_dropped: false,
+                is_unitless: false,
                 draw: random.random(),
             };
             if (0..2).contains(&request.second) {
@@ -89,10 +92,17 @@ impl Service {
                 route: &request.route,
                 outcome: Outcome::from_http_status(request.status),
                 status: Some(&request.status.to_string()),
-                duration: (request.millis >= 0.0).then(|| Duration::from_millis(request.millis.round() as u64)),
+                duration: (request.millis >= 0.0 && !request.is_unitless)
+                    .then(|| Duration::from_millis(request.millis.round() as u64)),
                 unseen: 0.0,
             };
             series.add(request.second, &work);
+            if request.is_unitless && work.outcome.is_served() {
+                let tally = series.interval_mut(request.second).route_mut(&request.route);
+                tally
+                    .unitless_durations
+                    .add(Duration::from_secs_f64(request.millis.round()));
+            }
             if let Some(group) = request.exception {
                 series.interval_mut(request.second).add_exception(&ExceptionTally {
                     group,

@@ -1,6 +1,7 @@
 //! Judges one change of a service, once or again and again while its requests come in.
 
 pub(crate) mod deploys;
+mod restarts;
 #[cfg(test)]
 mod tests;
 
@@ -8,11 +9,16 @@ use std::{ops::Range, time::Duration};
 
 use qd_core::{HumanDuration, Timestamp};
 use qd_diagnosis::EntityKind;
-use qd_history::{Circumstances, Comparison, Deploy, Doubt, Second, ServiceHistory, Side, Verdict, compare, second_of};
+use qd_history::{
+    Circumstances, Comparison, Deploy, Doubt, Second, ServiceHistory, Side, Verdict, compare, second_of, start_of,
+};
 use qd_host_model::{ProcessId, Sample};
 use qd_services::Service;
 
-use self::deploys::{add_deploys, deploy_at};
+use self::{
+    deploys::{add_deploys, deploy_at},
+    restarts::RestartCounter,
+};
 use crate::{Machine, Report, WorkLogs, find_neighbours, logs::deadline};
 
 /// A service may take this long to start.
@@ -104,10 +110,43 @@ fn has_work(history: &ServiceHistory, period: &Range<Second>) -> bool {
         .any(|(_, series)| series.total(period.clone()).requests > 0)
 }
 
+/// Returns the end of the last interval in which a service has done work that did not fail.
+fn last_served(history: &ServiceHistory, period: &Range<Second>) -> Option<Second> {
+    let intervals = history
+        .sources()
+        .flat_map(|(_, series)| series.intervals(period.clone()));
+    let served = intervals.filter(|interval| interval.routes().any(|(_, tally)| tally.failed < tally.requests));
+    served.map(|interval| interval.end.min(period.end)).max()
+}
+
+/// Compares the periods of a change. `gate` is the second from which requests are known to follow the user's deploy.
+///
+/// That deploy may be a later one than the known change, as a reload that leaves no trace is. So "no worse" needs the
+/// requests since `gate` to show it by themselves.
+fn compare_periods(
+    history: &ServiceHistory,
+    [before, after]: &[Range<Second>; 2],
+    gate: Option<Second>,
+    circumstances: &Circumstances,
+) -> Comparison {
+    let side = |period: Range<Second>| Side { history, period };
+    let before = side(before.clone());
+    let whole = compare(&before, &side(after.clone()), circumstances);
+    let Some(gate) = gate.filter(|gate| *gate > after.start && whole.verdict != Verdict::Worse) else {
+        return whole;
+    };
+    let fresh = compare(&before, &side(gate.min(after.end)..after.end), circumstances);
+    let keeps_doubts = whole.verdict == Verdict::CannotTell && fresh.verdict != Verdict::Worse;
+    if keeps_doubts { whole } else { fresh }
+}
+
 /// The judge of a service's change. It keeps the logs and the earlier period between calls.
 #[derive(Debug)]
 pub struct DeployCheck {
     config: CheckConfig,
+    /// The second at which a gate was started, right after the user's deploy.
+    gate: Option<Second>,
+    restarts: RestartCounter,
     /// The main processes and changes for which the logs were found.
     searched: Option<(Vec<ProcessId>, Vec<Deploy>)>,
     logs: WorkLogs,
@@ -123,11 +162,45 @@ impl DeployCheck {
     pub fn new(config: CheckConfig) -> Self {
         Self {
             config,
+            gate: None,
+            restarts: RestartCounter::default(),
             searched: None,
             logs: WorkLogs::default(),
             versions: None,
             held: None,
         }
+    }
+
+    /// Makes it the gate of a deploy that was made just before `time`. Earlier requests then never give "no worse".
+    #[must_use]
+    pub fn with_gate(mut self, time: Timestamp) -> Self {
+        self.gate = Some(second_of(time) + 1);
+        self
+    }
+
+    /// Returns whether a service is meant to run all the time, which the job of a timer is not.
+    fn is_kept_running(&self, instances: &[&Service]) -> bool {
+        let is_supervised = |service: &&Service| service.supervised_name.is_some() || service.container.is_some();
+        self.logs.is_of_server() || instances.iter().any(is_supervised)
+    }
+
+    fn run_states(&self, subject: &Subject<'_>) -> Vec<RunState> {
+        let states = subject.instances.iter();
+        (states.map(|service| run_state(service, subject.machine.sample, self.logs.is_of_server()))).collect()
+    }
+
+    /// Returns the change after which a service has not come up. Without a process or a journal, nothing else dates it.
+    ///
+    /// It is the end of its recent work, or else the start of the gate.
+    fn failed_start(&mut self, subject: &Subject<'_>, now: Second) -> Option<Deploy> {
+        let states = self.run_states(subject);
+        let should_run = states.contains(&RunState::Failed) || self.is_kept_running(subject.instances);
+        if states.contains(&RunState::Up) || !should_run {
+            return None;
+        }
+        let recent = second_of(self.config.oldest)..now;
+        let stopped = last_served(&self.read(&recent), &recent).max(last_served(subject.recorded, &recent));
+        Some(Deploy::at(start_of(stopped.or(self.gate)?.min(now))))
     }
 
     fn find_logs(&mut self, subject: &Subject<'_>) {
@@ -175,7 +248,13 @@ impl DeployCheck {
     pub fn judge(&mut self, subject: &Subject<'_>) -> Judgement {
         let (name, time) = (subject.name, subject.machine.sample.time);
         self.find_logs(subject);
-        let deploys = self.read_deploys(subject, second_of(time));
+        let mut deploys = self.read_deploys(subject, second_of(time));
+        let has_recent = deploys.last().is_some_and(|latest| latest.time >= self.config.oldest);
+        let lacks_change = self.config.at.is_none() && !has_recent;
+        let failed_start = lacks_change
+            .then(|| self.failed_start(subject, second_of(time)))
+            .flatten();
+        deploys.extend(failed_start.clone());
         let known = self.config.at.map_or(deploys.last(), |at| deploy_at(&deploys, at));
         let Some(deploy) = known.cloned().or(self.config.at.map(Deploy::at)) else {
             let mut report = Report::new(name, Comparison::default());
@@ -204,7 +283,7 @@ impl DeployCheck {
                 .map(|_| format!("qd compare {name} --at @{at}"));
             (judgement.has_change, judgement.is_final) = (false, true);
         }
-        (report.is_assumed, report.deploy) = (known.is_none(), Some(deploy));
+        (report.is_assumed, report.deploy) = (known.is_none() || failed_start.is_some(), Some(deploy));
         judgement
     }
 
@@ -218,12 +297,17 @@ impl DeployCheck {
         let now = second_of(machine.sample.time);
         let periods = deploy.periods(deploys, now);
         let mut history = self.read_periods(&periods);
+        // A version that has appeared in the logs meanwhile is the change of the next call.
+        let mut known = deploys.to_vec();
+        if let Some(versions) = &mut self.versions {
+            add_deploys(versions, history.deploys());
+            add_deploys(&mut known, versions);
+        }
+        let is_superseded = self.gate.is_some() && known.last().is_some_and(|latest| latest.time > deploy.time);
         history.fill(subject.recorded);
-        let (age, is_current) = (now - second_of(deploy.time), periods[1].end >= now);
-        let states = instances
-            .iter()
-            .map(|service| run_state(service, machine.sample, self.logs.is_of_server()));
-        let states = Vec::from_iter(states);
+        let age = now - second_of(deploy.time).max(self.gate.unwrap_or(Second::MIN));
+        let is_current = periods[1].end >= now;
+        let states = self.run_states(subject);
         let is_absent = is_current && !states.contains(&RunState::Up);
         let is_starting = is_absent && age < START_SECONDS && !states.contains(&RunState::Failed);
         let circumstances = Circumstances {
@@ -232,24 +316,27 @@ impl DeployCheck {
             ignores_latency: self.config.ignores_latency,
             neighbours: find_neighbours(machine, subject.earlier, instances, &history, &periods),
         };
-        let [before, after] = periods.clone().map(|period| Side {
-            history: &history,
-            period,
-        });
-        let mut comparison = compare(&before, &after, &circumstances);
+        let mut comparison = compare_periods(&history, &periods, self.gate, &circumstances);
         let has_before = has_work(&history, &periods[0]);
         // The log that had the requests may be buffered, or may not exist again yet.
         if has_before && comparison.doubts == [Doubt::NoBefore] {
             comparison.doubts = vec![Doubt::FewAfter { requests: 0 }];
         }
-        let is_final = !is_current || !is_starting && is_settled(&comparison, age);
+        let is_decided = !is_current || !is_starting && is_settled(&comparison, age);
+        let has_many_restarts = self.restarts.update(instances) >= MIN_LOOP_RESTARTS;
+        let is_looping = is_current && has_many_restarts && self.is_kept_running(instances);
+        let is_final = is_looping || is_decided && !is_superseded;
         let mut report = Report::new(name, comparison);
-        if is_starting {
+        if is_looping {
+            report.fail(format!("{name} keeps restarting"));
+        } else if is_superseded {
+            report.obstruct(format!("{name} has just logged another version"));
+        } else if is_starting {
             report.obstruct(format!("{name} has not started yet"));
         } else if !has_before {
             report.notes.push(self.logs.describe_search(name));
         }
-        report.common = self.logs.find_common(&report.comparison, &after.period);
+        report.common = self.logs.find_common(&report.comparison, &periods[1]);
         Judgement {
             report,
             has_change: true,

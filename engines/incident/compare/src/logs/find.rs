@@ -14,7 +14,7 @@ use qd_services::{
     settings::{ConfigFile, Settings},
 };
 
-use super::{Location, WorkLog, WorkLogs};
+use super::{Location, SyslogFilter, WorkLog, WorkLogs};
 use crate::{Attribution, ProxyLog, is_proxy};
 
 /// A file that no process has open counts if it was written within this time.
@@ -133,7 +133,7 @@ impl WorkLogs {
     pub fn find(machine: Machine<'_>, instances: &[&Service], deploys: &[Deploy]) -> Self {
         let Machine { sample, services } = machine;
         let mut open = find_logs(sample, sample.time.before(MAX_IDLE), &mut Vec::new());
-        open.retain(|file| !file.is_syslog());
+        let syslog = Vec::from_iter(open.extract_if(.., |file| file.is_syslog()));
         let mut found = Self::default();
         for service in instances {
             let settings = service.read_settings(sample);
@@ -146,14 +146,50 @@ impl WorkLogs {
             files.extend(earlier.into_iter().chain(container_files(service, services)));
             found.add_service(service, &settings.files, files, SourceKind::Log, sample);
         }
+        found.add_syslog(machine, instances, &syslog, None);
         let is_other = |other: &&Service| instances.iter().all(|own| own.entity != other.entity);
         let running = services.iter().filter(|other| other.main().is_some());
         for proxy in running.filter(is_other).filter(|other| is_proxy(other)) {
             let settings = proxy.read_settings(sample);
             let files = files_of(proxy, &settings, &open, sample);
             found.add_service(proxy, &settings.files, files, SourceKind::Proxy, sample);
+            let log = ProxyLog::new(None, Arc::from(settings.files));
+            found.add_syslog(machine, &[proxy], &syslog, Some(&log));
         }
         found
+    }
+
+    /// Adds the files of syslog, for the lines of a service's instances or of a proxy.
+    fn add_syslog(&mut self, machine: Machine<'_>, writers: &[&Service], files: &[LogFile], proxy: Option<&ProxyLog>) {
+        let on_host = writers
+            .iter()
+            .find(|writer| writer.entity.kind != EntityKind::Container);
+        let Some(writer) = on_host.filter(|_| !files.is_empty() && !proxy.is_some_and(|log| self.is_elsewhere(log)))
+        else {
+            return;
+        };
+        let kind = if proxy.is_some() {
+            SourceKind::Proxy
+        } else {
+            SourceKind::Log
+        };
+        let filter = SyslogFilter::new(machine, writers);
+        let program = ServiceWriters::new(writer, machine.sample).program();
+        self.logs.extend(files.iter().take(MAX_FILES).map(|file| WorkLog {
+            location: Location::File(file.path.clone()),
+            label: file.label.clone(),
+            source: log_source(kind, writer.name(), Some(&file.label)),
+            writer: program,
+            proxy: proxy.cloned(),
+            syslog: Some(filter.clone()),
+            is_buffered: false,
+            start: None,
+        }));
+    }
+
+    /// Returns whether a proxy's log can only have the requests of other services.
+    fn is_elsewhere(&self, proxy: &ProxyLog) -> bool {
+        self.addresses.attribute(proxy.possible_upstreams()) == Attribution::Other
     }
 
     /// Adds the files and the journal of an instance, or of a proxy as far as that may pass requests to the service.
@@ -183,6 +219,7 @@ impl WorkLogs {
                 source: log_source(kind, service.name(), Some(&label)),
                 writer: most_specific(program_of_log(&label, None).into_iter().chain(writers.program())),
                 proxy: proxy_log((!is_output).then_some(&label)),
+                syslog: None,
                 is_buffered: buffered.iter().any(|known| *known == label || known == name),
                 start: None,
                 label: if is_output {
@@ -205,6 +242,7 @@ impl WorkLogs {
             source: log_source(kind, service.name(), None),
             writer: writers.program(),
             proxy: proxy_log(None),
+            syslog: None,
             is_buffered: false,
             start: None,
         });
@@ -218,8 +256,6 @@ impl WorkLogs {
             (Location::File(known), Location::File(path)) => known == path,
             _ => false,
         };
-        let is_elsewhere =
-            |proxy: &ProxyLog| self.addresses.attribute(proxy.possible_upstreams()) == Attribution::Other;
-        !self.logs.iter().any(is_same) && !log.proxy.as_ref().is_some_and(is_elsewhere)
+        !self.logs.iter().any(is_same) && !log.proxy.as_ref().is_some_and(|proxy| self.is_elsewhere(proxy))
     }
 }

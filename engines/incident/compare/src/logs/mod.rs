@@ -1,6 +1,7 @@
 //! The logs that show a service's work, and the reading of a period from them.
 
 mod find;
+mod syslog;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,11 @@ use qd_logs_entry::ScannedEntry;
 use qd_logs_source::journal::is_denied;
 use qd_service_logs::{Extent, JournalSelection, describe_error, read_journal_range, read_range};
 
-pub use self::find::{Machine, log_source};
+use self::syslog::SyslogFilter;
+pub use self::{
+    find::{Machine, log_source},
+    syslog::is_local_host,
+};
 use crate::{Addresses, Attribution, CommonFields, ProxyLog, WorkReader};
 
 /// The time for reading one period. What does not fit is sampled.
@@ -45,6 +50,8 @@ struct WorkLog {
     writer: Option<&'static Program>,
     /// Present if it is a proxy's log, of which only some entries are the service's.
     proxy: Option<ProxyLog>,
+    /// Present if it is a file of syslog, of which only some entries are the writer's.
+    syslog: Option<SyslogFilter>,
     /// Whether its latest entries may still be in the writer's memory.
     is_buffered: bool,
     /// The second from which an earlier read has found it complete.
@@ -74,12 +81,15 @@ impl WorkLog {
     ) -> Pass {
         let mut pass = Pass::default();
         let proxy = &mut self.proxy;
+        let syslog = &mut self.syslog;
         let mut take = |entry: &ScannedEntry<'_>, second: Second| {
             if !period.contains(&second) || !prefilter(entry) {
                 return;
             }
             pass.seconds.insert(second);
+            let is_foreign = syslog.as_mut().is_some_and(|filter| !filter.includes(entry));
             let attribution = match proxy {
+                _ if is_foreign => Attribution::Other,
                 Some(_) if entry.http_status().is_none() => Attribution::Other,
                 Some(proxy) => addresses.attribute(&proxy.upstreams(entry)),
                 None => Attribution::Own,

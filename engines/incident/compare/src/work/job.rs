@@ -82,6 +82,7 @@ pub(super) fn read(entry: &ScannedEntry<'_>, writer: Option<&'static Program>) -
         outcome,
         status: None,
         duration: entry.duration(),
+        unitless_duration: None,
         form: Form::Job,
     }))
 }

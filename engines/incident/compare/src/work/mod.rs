@@ -9,8 +9,9 @@ mod version;
 use std::{collections::VecDeque, time::Duration};
 
 use qd_catalog::Program;
+use qd_core::Unit;
 use qd_history::{Outcome, Second, Series, ServiceHistory, Source, SourceKind, Work};
-use qd_logs_entry::{ScannedEntry, fold_ids};
+use qd_logs_entry::{Entry, ScannedEntry, fold_ids};
 use qd_service_logs::{RequestOutcome, is_health_check, method_and_target};
 
 use self::version::VersionTracker;
@@ -18,9 +19,20 @@ use self::version::VersionTracker;
 /// The two entries of one request are at most this far apart, in seconds and in other requests.
 const MAX_TWIN_SECONDS: i64 = 1;
 const MAX_UNPAIRED: usize = 64;
+/// The most that a histogram holds. A larger number, such as 20 s in nanoseconds, counts as this.
+const MAX_UNITLESS_DURATION: Duration = Duration::from_secs(u64::MAX / 1_000_000_000);
 
 fn contains(text: &[u8], part: &str) -> bool {
     memchr::memmem::find(text, part.as_bytes()).is_some()
+}
+
+fn unitless_duration(entry: &Entry<'_>) -> Option<Duration> {
+    let value = entry
+        .value("duration")
+        .filter(|value| value.unit() == Some(Unit::UnknownTime))?;
+    Duration::try_from_secs_f64(value.text().parse().ok()?)
+        .ok()
+        .map(|number| number.min(MAX_UNITLESS_DURATION))
 }
 
 /// The kind of an entry that reports work. A server and its application each log a request in their own form.
@@ -46,6 +58,8 @@ pub struct LoggedWork {
     pub status: Option<u16>,
     /// The duration, if it is logged.
     pub duration: Option<Duration>,
+    /// A logged duration whose unit is unknown, read as seconds.
+    unitless_duration: Option<Duration>,
     form: Form,
 }
 
@@ -69,6 +83,10 @@ impl LoggedWork {
             outcome: status.map_or(Outcome::Failed, Outcome::from_http_status),
             status,
             duration,
+            // The other formats of access logs have a known unit, and are spared the second search.
+            unitless_duration: (duration.is_none() && entry.raw().starts_with(b"{"))
+                .then(|| entry.read(unitless_duration))
+                .flatten(),
             form: match status {
                 None => Form::Error,
                 Some(_) if contains(entry.raw(), "HTTP/") => Form::Access,
@@ -162,6 +180,10 @@ impl WorkReader {
         // Failures alone give no share, and an access log has a line for each of them.
         if work.form == Form::Error && (self.has_access_lines || !self.has_responses) {
             return;
+        }
+        if let Some(number) = work.unitless_duration.filter(|_| work.outcome.is_served()) {
+            let tally = series.interval_mut(second).route_mut(&work.route);
+            tally.unitless_durations.add(number);
         }
         if let Some(twin) = self.take_twin(&work, second) {
             let is_timed = twin.duration.is_none() && matches!(work.outcome, Outcome::Succeeded | Outcome::Redirected);

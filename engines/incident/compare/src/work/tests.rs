@@ -102,3 +102,16 @@ fn only_a_lasting_new_version_of_the_service_is_a_change() {
     let started = changes(r#""msg":"starting""#, 2, |index| ["a1", "b2"][index]);
     assert_eq!(started, ["version a1 \u{2192} b2"]);
 }
+
+#[test]
+fn a_duration_without_a_unit_is_kept_apart_from_the_others() {
+    let line = r#"{"time":"2027-01-01T08:00:00Z","method":"GET","path":"/cart","status":200,"duration":12}"#;
+    let history = read(&format!("{line}\n").repeat(3), "");
+    assert_eq!(routes(&history), ["GET /cart 3 0 0"]);
+    let total = history.series(&Source::default()).unwrap().total(ALL);
+    let median = total.unitless_durations.quantile(0.5).unwrap();
+    assert_eq!(
+        (total.unitless_durations.count(), median.as_secs_f64().round() as u64),
+        (3, 12)
+    );
+}

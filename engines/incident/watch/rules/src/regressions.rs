@@ -39,7 +39,8 @@ fn describe(context: &Context<'_>, entity: &Entity, judged: &JudgedDeploy) -> Ob
     let routes = comparison.routes.iter().chain([&comparison.total]);
     let worse = Vec::from_iter(routes.filter(|route| route.is_worse()));
     let mut differences = worse.iter().flat_map(|route| &route.differences);
-    let is_failure = |difference: &Difference| !matches!(difference, Difference::Slower { .. });
+    let is_failure =
+        |difference: &Difference| !matches!(difference, Difference::Slower { .. } | Difference::SlowerByRatio { .. });
     if differences.any(|difference| difference.is_regression() && is_failure(difference)) {
         observation.condition.severity = Severity::Error;
     }

@@ -2,6 +2,7 @@
 //!
 //! A frame is the format byte, a [`Header`], and the edits of each list in the order of [`REDACTORS`], all in postcard.
 //! The edits build the list from new items and from runs of the previous frame's items. A full frame has only new ones.
+//! The last list is left out while it is empty. Earlier releases do not write it, and ignore it.
 //!
 //! Frames may come from an untrusted bundle. Decoding bounds the number and the total size of the items.
 
@@ -9,8 +10,8 @@ use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 use qd_core::Timestamp;
 use qd_host_model::{
-    Cgroup, DeletedFile, Disk, Filesystem, Finding, HostState, Interface, Process, ProcessInfo, Sample, Socket,
-    TrendPoint, Unit,
+    Cgroup, DeletedFile, Disk, Filesystem, Finding, HostState, Interface, Process, ProcessId, ProcessInfo, Sample,
+    Socket, TrendPoint, Unit,
 };
 use qd_redact::Redactor;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -28,7 +29,7 @@ type RedactItem = fn(&[u8], &Redactor) -> Result<Vec<u8>, HistoryError>;
 
 /// The lists of a frame. The first has one item: the sample without the other lists. The second and third are parallel,
 /// so that a process's command line is not stored again with every change of its counters.
-const REDACTORS: [RedactItem; 11] = [
+const REDACTORS: [RedactItem; 12] = [
     redact_item::<Sample>,
     redact_item::<ProcessInfo>,
     redact_item::<Process>,
@@ -40,7 +41,13 @@ const REDACTORS: [RedactItem; 11] = [
     redact_item::<Cgroup>,
     redact_item::<Unit>,
     redact_item::<Finding>,
+    redact_item::<Application>,
 ];
+/// The number of lists that every frame has.
+const REQUIRED_LISTS: usize = 11;
+
+/// An item of [`Sample::applications`].
+type Application = (ProcessId, Arc<str>);
 
 /// The part of a frame that can be read without the frames before it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -214,6 +221,10 @@ pub(super) fn encode(state: &HostState, base: Option<&HostState>, rules: &Redact
     writer.list(states.map(|state| &state.findings[..]), |finding| {
         (&finding.rule, &finding.subject, finding.since)
     })?;
+    let applications = samples.map(Sample::applications);
+    if !applications[1].is_empty() {
+        writer.list(applications.each_ref().map(Vec::as_slice), |(id, _)| *id)?;
+    }
     if writer.out.len() > MAX_STATE_BYTES {
         return Err(HistoryError::TooLarge);
     }
@@ -225,7 +236,10 @@ pub(super) fn redact(frame: &[u8], rules: &Redactor) -> Result<Vec<u8>, HistoryE
     let (header, mut edits) = split_header(frame)?;
     let mut out = vec![FORMAT];
     put(&mut out, &header)?;
-    for redact_item in REDACTORS {
+    for (index, redact_item) in REDACTORS.into_iter().enumerate() {
+        if index >= REQUIRED_LISTS && edits.is_empty() {
+            break;
+        }
         loop {
             let edit = take(&mut edits)?;
             match edit {
@@ -252,8 +266,11 @@ impl<'a> Items<'a> {
     /// Applies the next frame of the segment.
     pub(super) fn apply(&mut self, frame: &'a [u8]) -> Result<(), HistoryError> {
         let (_, mut edits) = split_header(frame)?;
-        for list in &mut self.0 {
+        for (index, list) in self.0.iter_mut().enumerate() {
             let old = std::mem::take(list);
+            if index >= REQUIRED_LISTS && edits.is_empty() {
+                continue;
+            }
             loop {
                 match take(&mut edits)? {
                     Edit::End => break,
@@ -291,6 +308,7 @@ impl<'a> Items<'a> {
             cgroups,
             units,
             findings,
+            applications,
         ] = &self.0;
         let ([rest], true) = (&rest[..], infos.len() == processes.len()) else {
             return Err(HistoryError::Inconsistent);
@@ -312,6 +330,7 @@ impl<'a> Items<'a> {
         if !sample.processes.is_sorted_by(|a, b| a.id.pid < b.id.pid) {
             return Err(HistoryError::Inconsistent);
         }
+        sample.restore_applications(all(applications)?);
         super::redact::restore_keys(&mut sample);
         Ok(HostState {
             sample: Arc::new(sample),

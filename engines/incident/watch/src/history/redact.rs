@@ -49,6 +49,13 @@ impl<T: Redact> Redact for Vec<T> {
     }
 }
 
+/// A process with its application.
+impl Redact for (ProcessId, Arc<str>) {
+    fn redact(&mut self, rules: &Redactor) {
+        self.1.redact(rules);
+    }
+}
+
 /// A writer of a file system, with its path.
 impl Redact for (ProcessId, String, u64) {
     fn redact(&mut self, rules: &Redactor) {
@@ -102,6 +109,7 @@ impl Redact for ProcessInfo {
         self.cgroup.redact(rules);
         self.other_cgroups.redact(rules);
         self.unit.redact(rules);
+        self.application.redact(rules);
     }
 }
 

@@ -138,6 +138,7 @@ pub(crate) fn complete_state(suffix: &str) -> HostState {
                 unit: Some(text()),
                 fd_limit: Some(number()),
                 is_kernel_thread: true,
+                application: None,
             }),
             state: 'D',
             nice: -5,

@@ -103,6 +103,22 @@ fn every_text_is_redacted_again_on_export() {
 }
 
 #[test]
+fn applications_are_stored_while_processes_have_them() {
+    let mut samples = [0, 1, 2, 3].map(sample);
+    let applications = vec![(samples[0].processes[0].id, Arc::<str>::from("blog"))];
+    for named in &mut samples[1..3] {
+        named.restore_applications(applications.clone());
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let recorder = store_states(dir.path(), &series(samples));
+    let bundle = export(&recorder, 0.0, 9.0, &Redaction::default());
+    for file in [recorder.path(), &bundle] {
+        let found = [0.0, 1.0, 2.0, 3.0].map(|second| stored(file, time(second)).state.unwrap().sample.applications());
+        assert_eq!(found, [vec![], applications.clone(), applications.clone(), vec![]]);
+    }
+}
+
+#[test]
 fn a_secret_in_its_own_argument_is_redacted() {
     let mut first = sample(0);
     Arc::make_mut(&mut first.processes[0]).info = Arc::new(ProcessInfo {

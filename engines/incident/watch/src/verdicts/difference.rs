@@ -66,6 +66,7 @@ fn route_lacks(bad: &RouteComparison, difference: &Difference, other: &RouteComp
             let is_nearer_to_before = |median: f64| median <= (before * after).sqrt().max(after / 10.0);
             timed * weight >= expected && other.after.p50.is_some_and(is_nearer_to_before)
         }
+        Difference::SlowerByRatio { quantile, .. } => requests * (1.0 - quantile) >= expected,
         _ => true,
     }
 }

@@ -3,6 +3,7 @@
 //! A process's CPU clock costs one system call and counts nanoseconds. While it stands still the process has not run,
 //! so its files are read only in rotation, to see what others did to it: reclaimed its memory, or moved it.
 
+mod applications;
 mod delays;
 mod names;
 mod parse;
@@ -24,7 +25,12 @@ use qd_inspect::{
 use rustix::io::Errno;
 
 pub(crate) use self::delays::CpuDelays;
-use self::{names::NameReader, parse::Stat, pids::PidFinder};
+use self::{
+    applications::{ApplicationNames, Origin},
+    names::NameReader,
+    parse::Stat,
+    pids::PidFinder,
+};
 use crate::{Context, update_shared};
 
 /// Ticks between reads of the counters of a process that has not run.
@@ -85,6 +91,9 @@ pub(crate) struct Entry {
     info_at: u64,
     fds_at: u64,
     wants_command: bool,
+    origin: Option<Origin>,
+    /// Whether the origin is read with the next command. That is so only at the start of a program.
+    wants_origin: bool,
     is_denied: bool,
 }
 
@@ -94,6 +103,7 @@ pub(crate) struct ProcessTable {
     ended: Vec<Arc<Process>>,
     pids: PidFinder,
     names: NameReader,
+    applications: ApplicationNames,
     cgroup_paths: HashSet<Arc<str>>,
     own_namespaces: Namespaces,
     /// Whether the size of /proc/PID/fd is the number of descriptors.
@@ -108,6 +118,7 @@ impl ProcessTable {
             ended: Vec::new(),
             pids: PidFinder::default(),
             names: NameReader::new(),
+            applications: ApplicationNames::default(),
             cgroup_paths: HashSet::new(),
             own_namespaces: cx
                 .proc
@@ -187,7 +198,9 @@ impl ProcessTable {
 
     /// Adds the workers' results and stores the table in the sample.
     pub(crate) fn finish(&mut self, cx: &Context, sample: &mut Sample) {
-        self.names.finish(cx, &mut self.entries, sample);
+        let has_changed = self.names.finish(cx, &mut self.entries, sample);
+        self.applications
+            .update(&mut self.entries, &sample.sockets, has_changed);
         sample.processes = self.entries.iter().map(|entry| Arc::clone(&entry.process)).collect();
     }
 
@@ -245,7 +258,8 @@ impl ProcessTable {
             entry.clock = None;
         }
         if entry.wants_command {
-            entry.wants_command = !self.names.request_command(&cx.proc, entry.process.id, entry.thread);
+            entry.wants_command = !self.names.request_command(&cx.proc, &entry);
+            entry.wants_origin &= entry.wants_command;
         }
         Some(entry)
     }
@@ -311,6 +325,7 @@ impl ProcessTable {
             self.info_budget -= usize::from(is_due && !is_new);
             if has_executed || (is_program && entry.ran_at > entry.info_at) {
                 entry.wants_command = true;
+                entry.wants_origin |= has_executed || sample.uptime.saturating_sub(id.since_boot()) < YOUNG_AGE;
                 entry.namespaces = Namespaces::read(&dir);
             }
             if is_new || stat.state != 'Z' {

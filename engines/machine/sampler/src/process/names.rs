@@ -5,14 +5,20 @@ use std::{collections::HashMap, ffi::CStr, mem::MaybeUninit, ptr, sync::Arc, tim
 use qd_host_model::{ProcessId, ProcessInfo, Sample};
 use qd_inspect::{Dir, fields};
 
-use super::Entry;
+use super::{Entry, applications::Origin};
 use crate::{Context, update_shared, workers::Workers};
 
 const MAX_CACHED_USERS: usize = 8192;
 
+/// The values that are read from a process's memory.
+struct Reading {
+    command: Vec<String>,
+    origin: Option<Origin>,
+}
+
 pub(super) struct NameReader {
     /// Reading a command line needs the process's memory lock, which is held during a page fault on a hung mount.
-    commands: Workers<ProcessId, Option<Vec<String>>>,
+    commands: Workers<ProcessId, Option<Reading>>,
     /// A lookup may go to a directory server.
     lookups: Workers<u32, Option<String>>,
     users: HashMap<u32, Option<String>>,
@@ -28,12 +34,15 @@ impl NameReader {
     }
 
     /// Starts to read a command line. Returns false if an earlier read has not finished.
-    pub(super) fn request_command(&mut self, proc: &Arc<Dir>, id: ProcessId, thread: u32) -> bool {
+    pub(super) fn request_command(&mut self, proc: &Arc<Dir>, entry: &Entry) -> bool {
         let proc = Arc::clone(proc);
-        self.commands.submit(id, move || {
+        let (thread, wants_origin) = (entry.thread, entry.wants_origin);
+        self.commands.submit(entry.process.id, move || {
             let cmdline = proc.head(format!("{thread}/cmdline"), fields::MAX_COMMAND_SIZE).ok()?;
             // It is empty during `exec` and `exit`.
-            Some(fields::command(&cmdline)).filter(|command| !command.is_empty())
+            let command = Some(fields::command(&cmdline)).filter(|command| !command.is_empty())?;
+            let origin = wants_origin.then(|| Origin::read(&proc, thread)).flatten();
+            Some(Reading { command, origin })
         })
     }
 
@@ -51,14 +60,23 @@ impl NameReader {
         self.lookups.wait(deadline);
     }
 
-    /// Stores the results in `entries`, which are sorted by pid.
-    pub(super) fn finish(&mut self, cx: &Context, entries: &mut [Entry], sample: &mut Sample) {
+    /// Stores the results in `entries`, which are sorted by pid. Returns whether a command or an origin has changed.
+    pub(super) fn finish(&mut self, cx: &Context, entries: &mut [Entry], sample: &mut Sample) -> bool {
         self.wait(cx.worker_deadline());
-        for (id, command) in self.commands.collect() {
+        let mut has_changed = false;
+        for (id, reading) in self.commands.collect() {
             if let Ok(index) = entries.binary_search_by_key(&id, |entry| entry.process.id)
-                && command.is_some()
+                && let Some(Reading { command, origin }) = reading
             {
-                edit_info(&mut entries[index], |info| info.command = command);
+                let entry = &mut entries[index];
+                if origin.is_some() && origin != entry.origin {
+                    entry.origin = origin;
+                    has_changed = true;
+                }
+                // A server that shows its state in its title would otherwise cause work at rest.
+                let is_young = sample.uptime.saturating_sub(id.since_boot()) < super::YOUNG_AGE;
+                has_changed |= is_young && entry.process.info.command.as_ref() != Some(&command);
+                edit_info(entry, |info| info.command = Some(command));
             }
         }
         for (uid, name) in self.lookups.collect() {
@@ -75,10 +93,11 @@ impl NameReader {
                 .notices
                 .push("Command lines are stale or missing because too many reads of them hang.".to_owned());
         }
+        has_changed
     }
 }
 
-fn edit_info(entry: &mut Entry, edit: impl FnOnce(&mut ProcessInfo)) {
+pub(super) fn edit_info(entry: &mut Entry, edit: impl FnOnce(&mut ProcessInfo)) {
     let mut info = (*entry.process.info).clone();
     edit(&mut info);
     let mut process = (*entry.process).clone();

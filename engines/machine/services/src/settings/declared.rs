@@ -145,7 +145,11 @@ impl ServiceFinder<'_> {
                 entities.push(entity);
             }
             for entity in entities {
-                entry(&mut groups, entity).supervised_name = Some(name.clone());
+                let service = entry(&mut groups, entity);
+                service.has_twin = program.has_twin();
+                // A process whose environment is hidden may be that of any program with its command.
+                let other = service.supervised_name.replace(name.clone());
+                (service.declared_names).extend(other.filter(|other| other != name && program.has_twin()));
             }
         }
         Services::from_groups(groups)

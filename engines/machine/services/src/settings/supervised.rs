@@ -106,6 +106,11 @@ impl SupervisedProgram {
             .collect()
     }
 
+    /// Returns whether another program has the same command.
+    pub(super) fn has_twin(&self) -> bool {
+        !self.launch.command.is_empty() && !self.twins.is_empty()
+    }
+
     fn is_run_by(&self, process: &Process) -> bool {
         let Launch { name, command, .. } = &self.launch;
         let unit = format!("/app.slice/{name}.service");
@@ -118,6 +123,11 @@ impl SupervisedProgram {
         let has_command = !command.is_empty() && arguments.is_some_and(|own| own.join(" ").ends_with(command.as_str()));
         if self.pid == Some(process.id.pid) || is_in_unit || has_command && self.twins.is_empty() {
             return true;
+        }
+        if let Some(application) = process.info.application.as_deref()
+            && (application == name || self.twins.iter().any(|twin| twin == application))
+        {
+            return application == name;
         }
         let environment = ProcessDir::new(process.id.pid).environment();
         let is_named = |name: &str| {

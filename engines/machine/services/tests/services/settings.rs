@@ -54,15 +54,6 @@ fn install_root() {
             symlink(&root, process.join("root")).unwrap();
             symlink("/srv/cache", process.join("cwd")).unwrap();
         }
-        for (pid, directory) in [
-            (21, "/srv/blog"),
-            (22, "/srv/wiki/releases/41"),
-            (23, "/srv/wiki/releases/42"),
-        ] {
-            let process = root.join(format!("proc/{}", PID + pid));
-            fs::create_dir_all(&process).unwrap();
-            symlink(directory, process.join("cwd")).unwrap();
-        }
         Root::replaced_by(root)
     });
 }
@@ -141,29 +132,50 @@ fn a_port_leads_to_the_service_that_is_set_up_for_it() {
     }
 }
 
-#[test]
-fn applications_with_one_command_and_parent_are_selected_apart() {
+/// Returns a machine whose supervisord runs `node server.js` with these offsets from [`PID`], and these applications.
+fn supervising(children: &[(u32, Option<&str>)]) -> Machine {
     install_root();
     let mut machine = Machine::default();
     machine.run(PID + 10, 1, "supervisord");
-    for (pid, parent) in [(11, PID + 10), (12, PID + 10), (21, 1), (22, 1), (23, 1)] {
-        machine
-            .run(PID + pid, parent, "node server.js")
-            .listen(3000 + pid as u16);
+    for (pid, application) in children {
+        machine.run(PID + pid, PID + 10, "node server.js");
+        machine.listen(3000 + *pid as u16).last_info().application = application.map(Into::into);
     }
+    machine
+}
+
+#[test]
+fn applications_with_one_command_and_parent_are_separate_services() {
+    let machine = supervising(&[(11, Some("blog")), (12, Some("wiki")), (13, Some("wiki"))]);
+    let finder = ServiceFinder::new(&machine.sample);
+    for services in [finder.list(), finder.read_all(&SampleDetails::default())] {
+        for (name, ports) in [("blog", &[3011][..]), ("wiki", &[3012, 3013])] {
+            let [service] = select(name, services.iter()).unwrap()[..] else {
+                panic!("{name} is several services");
+            };
+            assert_eq!((service.name(), &service.ports()[..]), (name, ports));
+            assert_eq!(finder.service(&service.entity).ports(), ports);
+            assert!(!service.may_mix_applications(&machine.sample));
+        }
+    }
+}
+
+#[test]
+fn a_supervised_program_keeps_its_name_while_its_twin_is_down() {
+    let machine = supervising(&[(12, None)]);
     let services = ServiceFinder::new(&machine.sample).read_all(&SampleDetails::default());
-    let services = services.read_apart(&machine.sample);
-    for (name, ports) in [
-        ("blog", &[3011][..]),
-        ("wiki", &[3012]),
-        ("port 3021", &[3021]),
-        ("port 3022", &[3022, 3023]),
-    ] {
-        let chosen = select(name, services.iter()).unwrap();
-        assert_eq!(
-            Vec::from_iter(chosen.iter().flat_map(|service| service.ports())),
-            ports,
-            "{name}"
-        );
+    for (name, processes) in [("blog", 0), ("wiki", 1)] {
+        let service = select(name, services.iter()).unwrap()[0];
+        assert_eq!((service.name(), service.processes.len()), (name, processes));
+    }
+}
+
+#[test]
+fn a_hidden_process_may_belong_to_any_program_with_its_command() {
+    let machine = supervising(&[(14, None)]);
+    let services = ServiceFinder::new(&machine.sample).read_all(&SampleDetails::default());
+    for name in ["blog", "wiki"] {
+        let service = select(name, services.iter()).unwrap()[0];
+        assert!(service.may_mix_applications(&machine.sample), "{name}");
     }
 }

@@ -63,7 +63,10 @@ pub(super) fn judge(history: &ServiceHistory, sound: &Range<Second>, since_chang
     let mut present_routes = present.routes.iter().chain([&present.total]);
     let route = present_routes.find(|route| route.route == worst.route);
     if repeats(&regression, &present) {
-        let is_slow = matches!(worst.differences.first(), Some(Difference::Slower { .. }));
+        let is_slow = matches!(
+            worst.differences.first(),
+            Some(Difference::Slower { .. } | Difference::SlowerByRatio { .. })
+        );
         let word = if is_slow { "slow" } else { "worse" };
         Speed::Lasts(format!("still {word}: {}", present.regressions_text()))
     } else if lacks(&regression, &present, EXPECTED_REQUESTS) {

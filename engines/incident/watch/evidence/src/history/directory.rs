@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use qd_compare::{Addresses, Attribution, is_proxy};
+use qd_compare::{Addresses, Attribution, is_local_host, is_proxy};
 use qd_diagnosis::{Endpoint, EntityKind};
 use qd_history::{Second, second_of};
 use qd_host_model::{Container, Sample, container_id};
@@ -76,16 +76,6 @@ fn listeners_hash(sample: &Sample) -> u64 {
         hasher.finish()
     });
     hashes.fold(0, u64::wrapping_add)
-}
-
-/// Returns whether the host that a line of syslog names is this machine. Either name may lack its domain.
-fn is_local(host: &str, own: &str) -> bool {
-    let is_own = match (host.split_once('.'), own.split_once('.')) {
-        (Some((short, _)), None) => short.eq_ignore_ascii_case(own),
-        (None, Some((short, _))) => short.eq_ignore_ascii_case(host),
-        _ => host.eq_ignore_ascii_case(own),
-    };
-    is_own || matches!(host, "localhost" | "127.0.0.1" | "::1")
 }
 
 #[derive(Default)]
@@ -195,7 +185,7 @@ impl ServiceDirectory {
 
     /// Returns the service that has written a line of syslog. If several have its tag, the pid decides.
     pub(super) fn owner_of_line(&mut self, entry: &ScannedEntry<'_>) -> Option<&KnownService> {
-        let is_remote = (entry.field("host")).is_some_and(|host| !is_local(&host, &self.sample.machine.hostname));
+        let is_remote = (entry.field("host")).is_some_and(|host| !is_local_host(&host, &self.sample.machine.hostname));
         let tag = entry.field("program").filter(|_| !is_remote)?;
         if !self.names_by_tag.contains_key(&tag) && self.names_by_tag.len() < MAX_TAGS {
             let has_tag = |service: &Service| ServiceWriters::new(service, &self.sample).has_tag(&tag);
