@@ -106,6 +106,15 @@ fn the_folders_of_engines_have_no_cycle() {
     );
 }
 
+#[test]
+fn the_database_engine_lies_between_the_machine_and_the_incident() {
+    let folders = folder_graph();
+    assert!(folders["incident"].contains("database") && folders["database"].contains("machine"));
+    for higher in ["containers", "vm", "pipeline", "logs", "incident"] {
+        assert!(!folders["database"].contains(higher), "database uses {higher}");
+    }
+}
+
 /// A rule that forbids a crate would always pass once that crate is renamed.
 #[test]
 fn the_rules_name_only_crates_that_exist() {

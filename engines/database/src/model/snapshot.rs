@@ -17,6 +17,15 @@ pub struct ConnectionUse {
     pub limit: u64,
 }
 
+/// The idle sessions of one client.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdleCount {
+    /// The name of their origin, or else their label.
+    pub client: String,
+    /// Their number.
+    pub count: u32,
+}
+
 /// The state of a server at one time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -30,6 +39,8 @@ pub struct Snapshot {
     pub connections: Option<ConnectionUse>,
     /// The sessions other than qd's own. PgBouncer's are its clients.
     pub sessions: Reading<Arc<Vec<Session>>>,
+    /// The idle sessions that `sessions` leaves out, the commonest client first. Only a past snapshot does that.
+    pub idle: Vec<IdleCount>,
     /// PgBouncer's pools.
     pub pools: Reading<Vec<Pool>>,
     /// The heaviest statements. The server's statistics are read only on request.

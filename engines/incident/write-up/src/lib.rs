@@ -62,8 +62,8 @@ pub struct Sources<'a> {
 
 /// Returns the write-up in Markdown, with `host_report` as its appendix. Blocks on the disk.
 ///
-/// Without an outage it returns the host report, followed by the user's recent notes. All text but `host_report` is
-/// redacted here, and foreign text is enclosed in code.
+/// Without an outage it returns the host report, followed by the recent faults of databases and the user's notes. All
+/// text but `host_report` is redacted here, and foreign text is enclosed in code.
 #[must_use]
 pub fn write_up(sources: &Sources<'_>, host_report: &str, rules: &Redactor) -> String {
     let clock = TimeContext::local(sources.now);

@@ -50,11 +50,7 @@ impl Page<'_> {
     /// Returns the whole document. The first outage leads.
     pub(crate) fn render(&self, outages: &[&Outage], host_report: &str) -> String {
         let Some((lead, others)) = outages.split_first() else {
-            let notes = Timeline::from_notes(&self.format, self.records);
-            if notes.entries.is_empty() {
-                return host_report.to_owned();
-            }
-            return format!("{host_report}\n## Notes\n\n{}\n", notes.render());
+            return self.render_without_outage(host_report);
         };
         let episodes = self.replay.episodes();
         let mut timeline = Timeline::new(&self.format, lead, self.records, self.sources.changes, episodes);
@@ -82,6 +78,19 @@ impl Page<'_> {
         parts.push(format!("---\n\nAppendix: the state of the host at {time}."));
         parts.push(host_report.to_owned());
         parts.join("\n\n")
+    }
+
+    /// Returns the host report and what the session has recorded besides. The host may not see a database's clients.
+    fn render_without_outage(&self, host_report: &str) -> String {
+        let sections = [
+            ("Databases", Timeline::from_verdicts(&self.format, self.records)),
+            ("Notes", Timeline::from_notes(&self.format, self.records)),
+        ];
+        let mut page = host_report.to_owned();
+        for (heading, timeline) in sections.iter().filter(|(_, timeline)| !timeline.entries.is_empty()) {
+            page += &format!("\n## {heading}\n\n{}\n", timeline.render());
+        }
+        page
     }
 
     fn status(&self, outage: &Outage) -> Status {

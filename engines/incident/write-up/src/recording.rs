@@ -26,6 +26,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const ACTIONS_FILTER: &str = "event:note OR event:change OR event:recovery OR event:file-changed";
 /// Commands are searched apart, so that many of them displace no note.
 const COMMANDS_FILTER: &str = "event:command-ended";
+const VERDICTS_FILTER: &str = "event:verdict";
 const OUTAGES_FILTER: &str = "event:incident-began OR event:incident-ended";
 
 /// Returns a record's field as text, unless it is missing or empty.
@@ -136,10 +137,11 @@ impl<'a> Recording<'a> {
         }
     }
 
-    /// Returns the notes, changes, commands and recoveries from a time on.
+    /// Returns the notes, changes, commands, recoveries and databases' verdicts from a time on.
     pub(crate) fn actions(&mut self, from: Timestamp) -> Vec<Record> {
         let mut records = self.search(ACTIONS_FILTER, from);
         records.append(&mut self.search(COMMANDS_FILTER, from));
+        records.append(&mut self.search(VERDICTS_FILTER, from));
         records
     }
 

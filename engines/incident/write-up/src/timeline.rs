@@ -1,7 +1,11 @@
 //! Merges what concerns an outage into one list: the changes and findings of the services that it involves, and the
 //! user's notes, commands and investigations.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    time::Duration,
+};
 
 use qd_core::{Record, Severity, Timestamp, Value};
 use qd_diagnosis::Role;
@@ -32,6 +36,7 @@ pub(crate) const REPAIR_TOLERANCE: Duration = Duration::from_secs(15);
 const MIN_BOOT_STARTS: usize = 3;
 const MAX_BOOT_GAP: Duration = Duration::from_secs(15);
 pub(crate) const MAX_OTHER_OUTAGES: usize = 10;
+const MAX_DATABASE_ENTRIES: usize = 40;
 const MAX_DIFF_LINES: usize = 40;
 
 /// The type of an entry. Entries of the same second have this order.
@@ -44,6 +49,8 @@ pub(crate) enum Kind {
     Change(ChangeKind),
     Start,
     Finding,
+    /// A change in the health of a database, as its pane has observed it.
+    Verdict,
     Investigation,
     Note,
     End,
@@ -57,6 +64,7 @@ impl Kind {
             Self::Change(_) => (8, "changes"),
             Self::RelatedChange => (30, "changes"),
             Self::Finding => (30, "starts and ends of findings"),
+            Self::Verdict => (12, "changes in the health of databases"),
             Self::Shell | Self::Action | Self::Investigation => (40, "commands"),
             Self::Start | Self::Note | Self::End | Self::Recovery => (usize::MAX, "entries"),
         }
@@ -196,6 +204,15 @@ fn record_entry(record: &Record, format: &Formatter<'_>) -> Option<Entry> {
             entry.is_success = field(record, "outcome")? == "recovered";
             entry
         }
+        "verdict" if record.get("recovered").is_some() => {
+            let label = match field(record, "health")?.as_str() {
+                "failing" => "Error",
+                "degraded" => "Warning",
+                "healthy" if field(record, "recovered")? == "true" => "Recovered",
+                _ => return None,
+            };
+            new(Kind::Verdict, label)
+        }
         "file-changed" if record.get("file").is_some() => {
             let mut entry = new(Kind::RelatedChange, "File");
             // An edit is noticed after a moment, by which time its first failures may be logged.
@@ -243,6 +260,28 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// Lists the faults and recoveries of databases among the records, with the actions on those databases.
+    pub(crate) fn from_verdicts(format: &'a Formatter<'a>, records: &[Record]) -> Self {
+        let mut entries = Vec::from_iter(records.iter().filter_map(|record| record_entry(record, format)));
+        let verdicts = entries.iter().filter(|entry| entry.kind == Kind::Verdict);
+        let databases = BTreeSet::from_iter(verdicts.flat_map(|entry| entry.subjects.clone()));
+        entries.retain(|entry| {
+            let is_about_database = entry.subjects.iter().any(|subject| databases.contains(subject));
+            is_about_database && matches!(entry.kind, Kind::Verdict | Kind::Action)
+        });
+        let mut timeline = Self {
+            format,
+            entries,
+            omitted: BTreeMap::new(),
+        };
+        timeline.sort();
+        if let count @ 1.. = timeline.entries.len().saturating_sub(MAX_DATABASE_ENTRIES) {
+            timeline.entries.drain(..count);
+            timeline.omitted.insert("earlier entries", count);
+        }
+        timeline
+    }
+
     pub(crate) fn new<'e>(
         format: &'a Formatter<'a>,
         outage: &Outage,
@@ -258,9 +297,11 @@ impl<'a> Timeline<'a> {
         };
         let period = |kind| match kind {
             Kind::Note => outage.since.before(CHANGES_LEAD)..=Timestamp(i64::MAX),
-            Kind::Shell | Kind::Finding | Kind::Recovery | Kind::Change(ChangeKind::Start | ChangeKind::Login) => {
-                outage.since.before(ACTIVITY_LEAD)..=end
-            }
+            Kind::Shell
+            | Kind::Finding
+            | Kind::Verdict
+            | Kind::Recovery
+            | Kind::Change(ChangeKind::Start | ChangeKind::Login) => outage.since.before(ACTIVITY_LEAD)..=end,
             _ => outage.since.before(CHANGES_LEAD)..=end,
         };
         let mut timeline = Self {
