@@ -58,6 +58,7 @@ type State = (&'static str, &'static str);
 const EMPTY: &[State] = &[
     ("build path=empty", "nothing has run yet"),
     ("container endpoint=local", "0 containers"),
+    ("db", "choose a server"),
     ("diagnostics path=empty", "no Python files"),
     ("guests below=empty", "guest was found"),
     ("kernel file=empty.log", "no messages yet"),
@@ -102,6 +103,8 @@ const FAILED: &[State] = &[
 ];
 const DISCONNECTED: &[State] = &[
     ("container", "socket not found"),
+    ("db url=postgres://app@127.0.0.1:1/shop", "Cannot read the sessions"),
+    ("db service=nonesuch", "not found"),
     ("files service=nonesuch", "not found"),
     ("fleet hosts=127.0.0.1:1", "down"),
     ("kernel vm=missing", "not found"),

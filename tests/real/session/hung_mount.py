@@ -53,6 +53,7 @@ PANES: list[tuple[str, str, list[tuple[str, str]]]] = [
     ("pipeline", "pipeline", []),
     ("kernel file={}/kern.log", "kernel line", [("", NO_RESPONSE)]),
     ("kv data={}/kv nodes=1 listen=127.0.0.1:0", "1/1 up", [("", f"Cannot tell.*{NO_RESPONSE}")]),
+    ("db url=mysql://app@/shop?socket={}/mysql.sock", "Cannot read the sessions", [("4", "Cannot read the tables"), ("r", "")]),
     ("probe probe=profile file={}/a.folded", "6 samples", [("E Ctrl-u {}/ Tab", "cannot complete"), ("b Enter", "")]),
     ("diagnostics path={}/python", "No findings", [("r", "")]),
     ("build path={}/repo targets=good", "nothing has run yet", [("r", "")]),

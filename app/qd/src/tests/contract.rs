@@ -66,6 +66,11 @@ fn fixture(kind: &str) -> Fixture {
             "running",
             &["Enter", "Space", "D"],
         ),
+        "db" => (
+            &[("url", "mysql://app@/shop?socket=DIR/absent.sock")],
+            "Cannot read the sessions",
+            &["i", "4 a"],
+        ),
         "diagnostics" => (&[("ruff", "./ruff")], "F401", &["1 p", "1 = f"]),
         "files" => (
             &[("service", "contract"), ("file", "pipeline.yaml")],

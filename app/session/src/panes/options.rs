@@ -11,7 +11,7 @@ const SESSION_OPTIONS: &str = "choose companion companions-closed companions-lay
 /// The options of every engine's pane.
 const ENGINE_OPTIONS: &str = "filter state view";
 /// Options for which an empty value, as from an unset variable, must not select the default.
-const SUBJECT_OPTIONS: &str = "config etcd file kernel kubeconfig pd pid redis snapshot to worker";
+const SUBJECT_OPTIONS: &str = "config etcd file kernel kubeconfig pd pid redis snapshot to url worker";
 
 /// The replacement for a password that a pane refuses in its options.
 pub(crate) const PASSWORD_MASK: &str = "***";
@@ -30,7 +30,7 @@ fn is_match(pattern: &str, name: &str) -> bool {
         })
 }
 
-/// Redacts the passwords in a KV or log pane's options. The pane refuses them, but its spec is still saved and listed.
+/// Redacts the passwords in a KV, database or log pane's options. The pane refuses them, but its spec is still saved and listed.
 pub(super) fn redact_passwords(spec: &mut PaneSpec) {
     for (name, value) in spec.args.iter_mut().filter(|_| spec.kind == "kv") {
         match name.as_str() {
@@ -39,11 +39,25 @@ pub(super) fn redact_passwords(spec: &mut PaneSpec) {
             _ => {}
         }
     }
+    for (name, value) in spec.args.iter_mut().filter(|_| spec.kind == "db") {
+        let is_server = matches!(name.as_str(), "url" | "service");
+        if name == "password" || is_server && has_database_password(value) {
+            PASSWORD_MASK.clone_into(value);
+        }
+    }
     if spec.kind == "logs" {
         for (_, paths) in spec.args.iter_mut().filter(|(name, _)| name.starts_with("path")) {
             *paths = Vec::from_iter(paths.split('\n').map(redact_store)).join("\n");
         }
     }
+}
+
+/// Returns whether a database's URL, or libpq's `name=value` form, may have a password.
+fn has_database_password(server: &str) -> bool {
+    let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
+    let has_login = rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    let mut names = rest.split('=').rev().skip(1).map(str::to_lowercase);
+    has_login || names.any(|name| name.trim_end().ends_with("password") || name.ends_with("pwd"))
 }
 
 /// Replaces the secrets in a location of Elasticsearch or OpenSearch, whose other options must stay.
@@ -129,6 +143,25 @@ impl Panes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_pane_loses_only_a_url_with_a_password() {
+        let redacted = |url: &str| {
+            let mut spec = qd_pane::view::pane_spec("db", &[("url", url)]);
+            redact_passwords(&mut spec);
+            spec.args["url"].clone()
+        };
+        for url in [
+            "postgres://app:plum@db/shop",
+            "mysql://app:p@l/u?m@db",
+            "postgres://db/shop?sslmode=require&password=plum",
+            "host=db password = plum",
+        ] {
+            assert_eq!(redacted(url), PASSWORD_MASK, "{url}");
+        }
+        let url = "postgres://app@db:5432/shop?sslmode=verify-full&passfile=/etc/password";
+        assert_eq!(redacted(url), url);
+    }
 
     #[test]
     fn only_store_locations_with_a_secret_are_redacted() {

@@ -1,0 +1,93 @@
+//! Turns the present verdicts of a server into the incidents that the session announces.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use qd_core::{Severity, Timestamp};
+use qd_database::{connection::Target, model::Snapshot, verdict::Health};
+use qd_diagnosis::{Entity, EntityKind};
+use qd_pane::incident::Incident;
+
+/// The time without a failure after which an outage has ended. A queue that forms again sooner is the same outage.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+struct AlertState {
+    /// The time of the last sample.
+    time: Timestamp,
+    /// Whether the server has been read. One that never was may just have a mistyped address.
+    has_connected: bool,
+    /// The open outage, or else the last one.
+    outage: Option<Incident>,
+    /// The first of the samples without a failure that have followed the outage.
+    recovering_since: Option<Timestamp>,
+    reported: Arc<[Incident]>,
+}
+
+/// The outage of one server. The session reads it through a shared reference.
+#[derive(Default)]
+pub(super) struct Alerts(Mutex<AlertState>);
+
+/// Returns the names under which other panes report the same outage.
+fn keys(target: &Target) -> Vec<String> {
+    let Target::Local(server) = target else {
+        return vec![format!("db {}", target.name())];
+    };
+    let entity = match server.service.strip_prefix("container:") {
+        Some(container) => Entity::new(EntityKind::Container, container),
+        None => Entity::new(EntityKind::Program, &server.service),
+    };
+    vec![format!("host service {entity}")]
+}
+
+impl AlertState {
+    fn record_failure(&mut self, target: &Target, snapshot: &Snapshot) {
+        let open = self.outage.take().filter(|outage| outage.ended.is_none());
+        let mut outage = open.unwrap_or_else(|| Incident {
+            id: format!("db-{}", snapshot.time.0),
+            keys: keys(target),
+            is_outage: true,
+            severity: Severity::Error,
+            subject: target.name(),
+            since: snapshot.time,
+            began_earlier: self.time == Timestamp::default(),
+            ..Incident::default()
+        });
+        let verdict = &snapshot.verdict;
+        outage.summary = format!("{}: {}", target.name(), verdict.headline);
+        let rule = verdict.faults.first().map(|fault| fault.condition.rule.as_str());
+        rule.unwrap_or_default().clone_into(&mut outage.rule);
+        self.outage = Some(outage);
+        self.recovering_since = None;
+    }
+
+    fn record_recovery(&mut self, time: Timestamp) {
+        let since = *self.recovering_since.get_or_insert(time);
+        if let Some(outage) = self.outage.as_mut().filter(|_| time.since(since) >= RECOVERY_PERIOD) {
+            outage.ended.get_or_insert(since);
+        }
+    }
+}
+
+impl Alerts {
+    /// Returns the incidents as of a sample. It is the same `Arc` until they change.
+    pub(super) fn update(&self, target: &Target, snapshot: &Snapshot) -> Arc<[Incident]> {
+        let mut state = self.0.lock();
+        let verdict = &snapshot.verdict;
+        state.has_connected |= snapshot.server.is_some();
+        let is_known_server = state.has_connected || matches!(target, Target::Local(_));
+        match verdict.health {
+            Health::Failing if is_known_server => state.record_failure(target, snapshot),
+            Health::Healthy | Health::Degraded => state.record_recovery(snapshot.time),
+            Health::Failing | Health::Unknown => state.recovering_since = None,
+        }
+        state.time = snapshot.time;
+        // An outage that cannot be observed leaves the list, which the session does not take for a recovery.
+        let is_reported = |outage: &&Incident| outage.ended.is_some() || verdict.health != Health::Unknown;
+        let incidents = Vec::from_iter(state.outage.iter().filter(is_reported).cloned());
+        if *state.reported != *incidents {
+            state.reported = incidents.into();
+        }
+        Arc::clone(&state.reported)
+    }
+}
