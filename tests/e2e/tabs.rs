@@ -379,6 +379,26 @@ fn found_stores_come_first_and_escape_returns_from_the_running_sample() {
 }
 
 #[test]
+fn a_database_is_listed_with_the_stores_and_opens_its_own_pane() {
+    if !installed("python3") {
+        return;
+    }
+    let house = default_house();
+    let [first, second] = ["postgres -D first", "postgres -D second"].map(|name| Server::start(&house, name));
+    let terminal = attach(&house);
+    terminal.leader("3");
+    terminal.wait_text("PostgreSQL or MySQL");
+    select(&terminal, &second.address);
+    terminal.wait_text("who holds which lock");
+    second.assert_not_contacted();
+
+    terminal.send("\r");
+    second.wait_contacted();
+    first.assert_not_contacted();
+    assert_eq!(pane(&house, "db")["focused"], true);
+}
+
+#[test]
 fn the_only_store_opens_on_an_enter_that_comes_before_the_list() {
     if !installed("python3") {
         return;

@@ -25,10 +25,11 @@ pub enum Launch {
     Configured,
     /// Starts it with these options instead.
     Options(BTreeMap<String, String>),
-    /// Opens the form of the template with this name, with some fields filled in.
+    /// Opens the form of the template with this name, with some fields filled in. If the pane's kind has no such
+    /// template, the name is that of another kind and of its template.
     Form(&'static str, BTreeMap<String, String>),
-    /// Runs a command in the pane's place.
-    Command(Box<PaneSpec>),
+    /// Opens a command, or a pane of another kind, in the pane's place.
+    Pane(Box<PaneSpec>),
 }
 
 /// Something that a pane can be used on.
@@ -72,7 +73,7 @@ pub struct Choice {
     pub notes: &'static [&'static str],
     /// The effect of the row of a pane with the option [`SAMPLE`].
     pub sample: &'static str,
-    /// The name and template of each row that opens a form.
+    /// The name and template of each row that opens a form. See [`Launch::Form`].
     pub forms: &'static [(&'static str, &'static str)],
     /// Returns the row for the layout's own settings and working directory, if it says more than "as configured".
     pub configured: fn(&PaneSpec, &Path) -> Option<Target>,

@@ -8,9 +8,10 @@ use qd_os::text::escape_line;
 use qd_ui::Role;
 
 use crate::{
-    PaneEvent, PaneKind,
+    Fronts, PaneEvent, PaneKind, PaneTemplate,
     choice::{Launch, RUNNING, SAMPLE, Target},
     option,
+    view::pane_spec,
 };
 
 /// The location in the row of a sample.
@@ -48,6 +49,7 @@ pub fn cover(spec: PaneSpec) -> PaneEvent {
 /// The link between a list and the pane for which a user chooses from it.
 #[derive(Clone)]
 pub struct Chooser {
+    fronts: Fronts,
     kind: PaneKind,
     spec: PaneSpec,
     cwd: PathBuf,
@@ -58,16 +60,17 @@ pub struct Chooser {
 impl Chooser {
     /// Creates the choice for a pane that has not started, whose directory resolves to `cwd`. The receiver gets the
     /// spec to start, which equals `spec` for the layout's own settings.
-    pub fn new(kind: &PaneKind, spec: PaneSpec, cwd: PathBuf) -> (Self, mpsc::Receiver<PaneSpec>) {
+    pub fn new(fronts: Fronts, kind: &PaneKind, spec: PaneSpec, cwd: PathBuf) -> (Self, mpsc::Receiver<PaneSpec>) {
         let (sender, chosen) = mpsc::channel();
-        let mut chooser = Self::for_running(kind, spec, cwd);
+        let mut chooser = Self::for_running(fronts, kind, spec, cwd);
         chooser.sender = Some(sender);
         (chooser, chosen)
     }
 
     /// Creates the choice for a list that covers a running pane. No choice replaces that pane.
-    pub fn for_running(kind: &PaneKind, spec: PaneSpec, cwd: PathBuf) -> Self {
+    pub fn for_running(fronts: Fronts, kind: &PaneKind, spec: PaneSpec, cwd: PathBuf) -> Self {
         Self {
+            fronts,
             kind: *kind,
             spec,
             cwd,
@@ -101,10 +104,18 @@ impl Chooser {
         }
     }
 
-    /// Returns the rows that open a form.
+    /// Returns the template of a [`Launch::Form`], and the name of the kind that has it.
+    fn template(&self, name: &str) -> Option<(&'static str, &'static PaneTemplate)> {
+        let mut kinds = [&self.kind].into_iter().chain(self.fronts.kind(name));
+        kinds.find_map(|kind| Some((kind.name, kind.templates.iter().find(|template| template.name == name)?)))
+    }
+
+    /// Returns the rows that open a form. That of a kind which this build lacks is left out.
     pub fn forms(&self) -> Vec<Target> {
         let form = |&(name, form)| Target::new(name, "", "enter its settings", Launch::Form(form, BTreeMap::new()));
-        self.kind.choice.forms.iter().map(form).collect()
+        let forms = self.kind.choice.forms.iter();
+        let available = forms.filter(|(_, template)| self.template(template).is_some());
+        available.map(form).collect()
     }
 
     /// Returns the heading above a row of [`Chooser::forms`] or [`Chooser::configured`].
@@ -120,7 +131,7 @@ impl Chooser {
     /// Returns lines of this width that explain a row: the effect of Enter, its facts, and what opens then.
     pub fn explain(&self, target: &Target, width: u16) -> Vec<Line> {
         let template = match &target.launch {
-            Launch::Form(name, _) => self.kind.templates.iter().find(|template| template.name == *name),
+            Launch::Form(name, _) => self.template(name).map(|(_, template)| template),
             _ => None,
         };
         let effect = match (template, target.location.as_str()) {
@@ -148,10 +159,9 @@ impl Chooser {
             Launch::Configured if self.sender.is_none() => cx.emit(PaneEvent::Do(Box::new(Action::ClosePane))),
             Launch::Configured => self.send(self.spec.clone())?,
             Launch::Options(args) => self.start_with(args, cx)?,
-            Launch::Command(spec) => cx.emit(cover(*spec)),
+            Launch::Pane(spec) => cx.emit(cover(self.with_record_option(*spec))),
             Launch::Form(name, values) => {
-                let template = self.kind.templates.iter().find(|template| template.name == name);
-                let template = template.ok_or_else(|| format!("form `{name}` not found"))?;
+                let (_, template) = self.template(name).ok_or_else(|| format!("form `{name}` not found"))?;
                 let mut form = Form::new(template.description, template.fields, self.cwd.clone());
                 for (field, value) in &values {
                     form.set(field, value);
@@ -169,7 +179,30 @@ impl Chooser {
     pub fn submit_form<V: View>(&self, form: &Form, cx: &mut Context<V>) -> Result<(), String> {
         let values = form.values().filter(|(_, value)| !value.is_empty());
         let args = values.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        self.start_with(args.collect(), cx)
+        let Some(kind) = self.other_kind_of(form) else {
+            return self.start_with(args.collect(), cx);
+        };
+        let mut spec = pane_spec(kind, &[]);
+        spec.args.extend(args);
+        cx.emit(cover(self.with_record_option(spec)));
+        Ok(())
+    }
+
+    /// Returns the kind whose template has the fields of a form, unless that is the pane's own.
+    fn other_kind_of(&self, form: &Form) -> Option<&'static str> {
+        let names = || form.values().map(|(name, _)| name);
+        let forms = self.kind.choice.forms.iter();
+        let mut templates = forms.filter_map(|(_, template)| self.template(template));
+        let (kind, _) = templates.find(|(_, template)| template.fields.iter().map(|field| field.name).eq(names()))?;
+        (kind != self.kind.name).then_some(kind)
+    }
+
+    /// Gives a chosen pane the layout's setting for recording.
+    fn with_record_option(&self, mut spec: PaneSpec) -> PaneSpec {
+        if let Some(value) = self.spec.args.get(PaneSpec::RECORD) {
+            spec.args.entry(PaneSpec::RECORD.to_owned()).or_insert(value.clone());
+        }
+        spec
     }
 
     fn send(&self, spec: PaneSpec) -> Result<(), String> {
@@ -177,13 +210,11 @@ impl Chooser {
         sent.ok_or_else(|| "cannot start the pane: it is closing".to_owned())
     }
 
-    fn start_with<V: View>(&self, mut args: BTreeMap<String, String>, cx: &mut Context<V>) -> Result<(), String> {
-        let record = self.spec.args.get(PaneSpec::RECORD);
-        args.extend(record.map(|value| (PaneSpec::RECORD.to_owned(), value.clone())));
-        let spec = PaneSpec {
+    fn start_with<V: View>(&self, args: BTreeMap<String, String>, cx: &mut Context<V>) -> Result<(), String> {
+        let spec = self.with_record_option(PaneSpec {
             args,
             ..self.spec.clone()
-        };
+        });
         // Pipes and commands write to the session's own service, so an external one must never take over its pane.
         let options = self.kind.attach_options;
         let is_own_service = !options.is_empty() && options.iter().all(|name| option(&self.spec, name).is_none());

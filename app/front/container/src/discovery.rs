@@ -47,6 +47,6 @@ fn image(reference: &str) -> Target {
         name: Some(format!("vm \u{25b8} {name}")),
         ..PaneSpec::command(std::iter::once(qd_pane::executable()).chain(words).collect())
     };
-    let launch = Launch::Command(Box::new(spec));
+    let launch = Launch::Pane(Box::new(spec));
     Target::new(name, reference, "boot it with this host's kernel", launch)
 }

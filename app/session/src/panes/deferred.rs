@@ -148,15 +148,17 @@ impl Panes {
         let cwd = settings.expand_paths(&slot.spec).cwd.map(PathBuf::from);
         let cwd = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or("/".into());
         let (time, wake) = (self.registry.time().clone(), self.reactor.waker());
+        let fronts = settings.fronts();
+        let spec = slot.spec.clone();
         let (chooser, chosen) = match running {
-            Some(_) => (Chooser::for_running(kind, slot.spec.clone(), cwd), mpsc::channel().1),
-            None => Chooser::new(kind, slot.spec.clone(), cwd),
+            Some(_) => (Chooser::for_running(fronts, kind, spec, cwd), mpsc::channel().1),
+            None => Chooser::new(fronts, kind, spec, cwd),
         };
         self.registry.set_socket_dir(settings.sockets().path());
         self.registry.set_state_dir(settings.engine_dir());
         let list = kind.choice.list.filter(|_| !settings.is_replay());
         let list = list.and_then(|list| self.open_list(id, list, chooser.clone(), settings));
-        let pane = list.unwrap_or_else(|| plain_list(settings.fronts(), chooser, shell_dir, time, wake));
+        let pane = list.unwrap_or_else(|| plain_list(fronts, chooser, shell_dir, time, wake));
         let slot = self.get_mut(id)?;
         (slot.pane, slot.deferred) = (pane, Some(Deferred::Choosing(chosen)));
         slot.generation += 1;

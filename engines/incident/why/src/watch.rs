@@ -7,8 +7,8 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-use qd_host_model::{Sample, SocketState};
-use qd_host_sampler::{likely_owners, socket_activity};
+use qd_host_model::Sample;
+use qd_host_sampler::infer_owners;
 use qd_services::{ContainerNames, ServiceFinder};
 use qd_watch::{Inspector, Tracing};
 use qd_watch_rules::Detector;
@@ -24,8 +24,6 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 const COLLECTION_TIME: Duration = Duration::from_millis(200);
 /// The most early samples for which a collector is awaited. They add up to two regular intervals.
 const MAX_EARLY_SAMPLES: usize = 10;
-/// The most connections whose owners are inferred.
-const MAX_SOCKETS: usize = 20_000;
 
 #[derive(Default)]
 struct State {
@@ -121,18 +119,6 @@ impl Watch {
             }
         }
         self.latest()
-    }
-}
-
-/// Gives each socket with a hidden owner the main process of its program, if only one program fits.
-fn infer_owners(sample: &mut Sample) {
-    let mut sockets = Vec::new();
-    let _owners_stay_hidden = socket_activity(&mut |it| {
-        sockets.extend((sockets.len() < MAX_SOCKETS || it.socket.state == SocketState::Listen).then_some(it));
-    });
-    let owners = likely_owners(sample, &sockets, &|_| true);
-    for socket in Arc::make_mut(&mut sample.sockets) {
-        socket.owner = socket.owner.or_else(|| owners.get(&socket.cookie).copied());
     }
 }
 

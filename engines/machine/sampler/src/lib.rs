@@ -39,12 +39,17 @@ use crate::{
     system::System,
     units::UnitTable,
 };
-pub use crate::{socket::owners::likely_owners, units::systemctl::output as systemd_output};
+pub use crate::{
+    socket::owners::{infer_owners, likely_owners},
+    units::systemctl::output as systemd_output,
+};
 
 /// How long a sample waits for each group of workers. Later results go into the next sample.
 const WORKER_WAIT: Duration = Duration::from_millis(25);
 /// The same for the first sample, which has no earlier results to fall back on.
 const FIRST_WORKER_WAIT: Duration = Duration::from_secs(1);
+/// How long [`Sampler::sample_once`] waits for the commands and the owners of sockets.
+const SINGLE_SAMPLE_WAIT: Duration = Duration::from_secs(10);
 
 /// The sources of a [`Sampler`].
 #[derive(Debug, Clone)]
@@ -250,6 +255,16 @@ impl Sampler {
         self.details = Arc::new(details);
         self.context.tick += 1;
         sample
+    }
+
+    /// Takes a sample with all sockets and without events, for a caller that needs no series.
+    pub fn sample_once(&mut self) -> Sample {
+        self.ignore_events();
+        self.list_all_sockets();
+        // Commands and the owners of sockets are read in the background, and may miss the first sample.
+        self.sample();
+        self.wait_for_workers(SINGLE_SAMPLE_WAIT);
+        self.sample()
     }
 
     /// Returns the further readings of the last sample.

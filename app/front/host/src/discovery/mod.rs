@@ -1,5 +1,6 @@
-//! Finds the services of this machine for the proxy and KV panes. Nothing here opens a connection, but all of it can block.
+//! Finds the services of this machine for the proxy and store panes. Nothing here opens a connection, but all of it can block.
 
+mod database;
 mod store;
 
 use std::{path::PathBuf, sync::Arc};
@@ -10,7 +11,8 @@ use qd_inspect::ProcessDir;
 use qd_pane::choice::{CHOOSE, Detector, Launch, Target, TargetFinder, options, test_root};
 use qd_services::{ContainerNames, Server, ServiceFinder, ServiceKind, Services};
 
-pub(crate) use store::store_options;
+pub(crate) use database::{DATABASE_KIND, is_hidden_database};
+pub(crate) use store::store_pane;
 
 const REDIS_PROGRAMS: [&str; 4] = ["redis-server", "redis-sentinel", "valkey-server", "valkey-sentinel"];
 
@@ -20,12 +22,7 @@ pub(crate) const STORES: TargetFinder = TargetFinder::new("kv", |_| stores(&samp
 pub(crate) const ETCD: Detector = Detector::new("kv", etcd_options);
 
 fn own_sample(config: SamplerConfig) -> Arc<Sample> {
-    let mut sampler = Sampler::new(config);
-    sampler.list_all_sockets();
-    // Commands and the owners of sockets are read in the background, and may miss the first sample.
-    sampler.sample();
-    sampler.wait_for_workers(std::time::Duration::from_secs(10));
-    Arc::new(sampler.sample())
+    Arc::new(Sampler::new(config).sample_once())
 }
 
 pub(crate) fn sample() -> Arc<Sample> {
@@ -52,13 +49,15 @@ pub(crate) fn is_listed(pid: Option<u32>) -> bool {
 
 /// Returns the services of a sample, without their work and problems.
 pub(crate) fn services(sample: &Sample) -> Services {
+    finder(sample).list()
+}
+
+fn finder(sample: &Sample) -> ServiceFinder<'_> {
     let mut names = ContainerNames::default();
     if test_root().is_none() {
         names.update(sample);
     }
-    ServiceFinder::new(sample)
-        .with_container_names(move |id| names.get(id))
-        .list()
+    ServiceFinder::new(sample).with_container_names(move |id| names.get(id))
 }
 
 /// A listening process with the name of its service.
@@ -134,7 +133,9 @@ fn stores(sample: &Sample) -> Vec<Target> {
             .extend(process.map(|process| ("process", process_text(process))));
         Some(target)
     };
-    servers(sample).iter().filter_map(target).collect()
+    let mut rows = Vec::from_iter(servers(sample).iter().filter_map(target));
+    rows.extend(database::rows(sample));
+    rows
 }
 
 fn process_text(process: &Process) -> String {

@@ -7,12 +7,14 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
+use qd_database::local::product_of;
 use qd_diagnosis::EntityKind;
 use qd_host_model::{Container, Process, Protocol, Sample, SocketState};
 use qd_pane::choice::Launch;
 use qd_services::{Server, Service, ServiceKind};
+use qd_watch::map::StorePane;
 
-use super::REDIS_PROGRAMS;
+use super::{DATABASE_KIND, REDIS_PROGRAMS, is_hidden_database};
 
 const REDIS_PORT: u16 = 6379;
 const CLUSTER_PORT: u16 = 2379;
@@ -20,8 +22,24 @@ const CLUSTER_PORT: u16 = 2379;
 /// The option of a KV pane that takes a store's address, and that address.
 type StoreAddress = (&'static str, String);
 
-/// Returns the options of a KV pane that attaches to a service, if that is a store within reach. It does no I/O.
-pub(crate) fn store_options(service: &Service, sample: &Sample) -> Option<BTreeMap<String, String>> {
+/// Returns the pane that attaches to a service, if that is a store within reach. It does no I/O.
+pub(crate) fn store_pane(service: &Service, sample: &Sample) -> Option<StorePane> {
+    if let Some(options) = kv_options(service, sample) {
+        return Some(StorePane { kind: "kv", options });
+    }
+    let is_database = service.processes.iter().any(|process| product_of(process).is_some())
+        || service
+            .listeners
+            .iter()
+            .any(|socket| is_hidden_database(socket, sample));
+    // The pane finds the server's sockets itself, and checks that they are its own.
+    is_database.then(|| StorePane {
+        kind: DATABASE_KIND,
+        options: qd_pane::choice::options(&[("service", &qd_repair::exact_name(service))]),
+    })
+}
+
+fn kv_options(service: &Service, sample: &Sample) -> Option<BTreeMap<String, String>> {
     let is_container = service.entity.kind == EntityKind::Container;
     let shares_network = (service.container.as_ref()).is_some_and(|container| container.networks == ["host"]);
     let (option, address) = if is_container && !shares_network {

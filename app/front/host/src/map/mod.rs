@@ -6,6 +6,7 @@
 mod details;
 mod panes;
 mod presentation;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -35,11 +36,12 @@ use qd_watch::map::{Input, Survey, Tracker};
 use qd_why::Target;
 
 use crate::{
-    discovery::store_options,
+    discovery::store_pane,
     files::FileWatch,
     pane::source::{HostData, HostSource},
 };
 use presentation::{NodeView, SceneView};
+use stores::StoreSlot;
 
 pub(crate) const KIND: PaneKind = {
     const DESCRIPTION: &str = "a service's map, with its requests, store, logs and files";
@@ -90,6 +92,7 @@ struct MapView {
     surveyed_at: Option<Instant>,
     map: ServiceMap,
     companions: Option<Arc<Companions>>,
+    store_slot: StoreSlot,
     /// How often the user has asked to go to the store's pane.
     store_visits: u32,
     /// The incidents that harm or have harmed a service of the map.
@@ -122,6 +125,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane + Sen
         surveyed_at: None,
         map: ServiceMap::default(),
         companions: None,
+        store_slot: StoreSlot::default(),
         store_visits: 0,
         incidents: Arc::default(),
     };
@@ -245,7 +249,7 @@ impl MapView {
                 is_live,
                 is_stale,
                 is_name,
-                store_options,
+                store_pane,
                 queue: if is_live { queues::request } else { |_| None },
             };
             let scene = Arc::new(SceneView::new(updated.update(&input), &input));
@@ -315,16 +319,25 @@ impl MapView {
         let subject = format!("host {}", self.scene.graph.centre);
         let mut wanted = Companions::new(&subject, &self.scene.name, rows);
         wanted.panes = member.panes.clone();
+        if let Some(store) = self.store_slot.shown(&member.stores) {
+            wanted.panes.insert(Role::Store, store.pane.clone());
+        }
         wanted
             .panes
             .retain(|_, spec| spec.kind == PaneSpec::TERMINAL || self.fronts.kind(&spec.kind).is_some());
-        wanted.most_relevant = member.most_relevant;
+        let chosen = self.store_slot.is_chosen().then_some(Role::Store);
+        wanted.most_relevant = chosen.or(member.most_relevant);
         wanted.focus_request = (self.store_visits > 0).then_some((Role::Store, self.store_visits));
         Some(wanted)
     }
 
     /// Publishes that request if it has changed. A replay has only the map.
     fn update_companions(&mut self, cx: &Context) {
+        if let Some(node) = self.map.selected()
+            && let Some(member) = self.scene.members.get(&node.id)
+        {
+            self.store_slot.update(&node.id, &member.stores);
+        }
         let Some(wanted) = self.source.engine().and_then(|_| self.wanted_companions(cx)) else {
             return;
         };

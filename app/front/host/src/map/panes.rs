@@ -10,29 +10,29 @@ use qd_pane::{companions::Role, view::pane_spec};
 use qd_services::Service;
 use qd_watch::map::Profile;
 
+use super::stores::Store;
+
 /// An edit is a likely cause if the problem began within this time after it. A restart may follow an edit late.
 const MAX_EDIT_LEAD: Duration = Duration::from_secs(10 * 60);
 
 type Described<'a> = (&'a Service, &'a Profile);
 
-fn titled(mut spec: PaneSpec, purpose: &str, name: &str) -> PaneSpec {
+pub(super) fn titled(mut spec: PaneSpec, purpose: &str, name: &str) -> PaneSpec {
     spec.name = Some(format!("{purpose} \u{25b8} {}", qd_os::text::escape_line(name)));
     spec
 }
 
-/// Returns the service itself if it is a store, or else the first store that it calls.
-fn store<'a>(own: Described<'a>, callees: &[Described<'a>]) -> Option<Described<'a>> {
-    let mut candidates = [own].into_iter().chain(callees.iter().copied());
-    candidates.find(|(_, profile)| profile.store_options.is_some())
-}
-
 /// Returns the pane for each role that has something to show. `callees` has the failing ones first.
-pub(super) fn wanted(service: &Service, profile: &Profile, callees: &[Described<'_>]) -> BTreeMap<Role, PaneSpec> {
+pub(super) fn wanted(
+    (service, profile): Described<'_>,
+    callees: &[Described<'_>],
+    store: Option<&Store>,
+) -> BTreeMap<Role, PaneSpec> {
     let mut panes = BTreeMap::new();
     if let Some(reference) = &profile.reference {
         let is_down_server = service.processes.is_empty() && !profile.listeners.is_empty();
         let has_work = profile.has_served || is_down_server || qd_services_view::trend::has_work(&profile.name);
-        let has_requests = has_work && profile.store_options.is_none();
+        let has_requests = has_work && profile.store_pane.is_none();
         let is_hidden = service.entity.kind == EntityKind::Resource && profile.guest.is_none();
         for (role, kind, is_wanted) in [
             (Role::Requests, "traffic", has_requests),
@@ -45,13 +45,7 @@ pub(super) fn wanted(service: &Service, profile: &Profile, callees: &[Described<
             }
         }
     }
-    if let Some((_, store)) = store((service, profile), callees) {
-        let mut spec = pane_spec("kv", &[]);
-        spec.args = store.store_options.clone().unwrap_or_default();
-        spec.args
-            .extend(store.reference.clone().map(|name| ("service".to_owned(), name)));
-        panes.insert(Role::Store, titled(spec, "store", &store.name));
-    }
+    panes.extend(store.map(|store| (Role::Store, store.pane.clone())));
     let mut profiles = [profile].into_iter().chain(callees.iter().map(|(_, callee)| *callee));
     if let Some(guest) = profiles.find_map(|profile| profile.guest.as_deref()) {
         panes.insert(
@@ -78,18 +72,15 @@ pub(super) fn wanted(service: &Service, profile: &Profile, callees: &[Described<
 /// Returns the one of `panes` that holds the cause of the service's problem, or else its requests.
 pub(super) fn most_relevant(
     panes: &BTreeMap<Role, PaneSpec>,
-    own: Described<'_>,
-    callees: &[Described<'_>],
+    (service, profile): Described<'_>,
+    store: Option<&Store>,
     finding: Option<&Finding>,
 ) -> Option<Role> {
-    let is_cause = |service: &Service| service.problem.as_ref().is_some_and(|step| step.depth == 0);
-    let (service, profile) = own;
     let start = finding.map(|finding| finding.since);
     let has_changed_file = start
         .zip(profile.edited_at)
         .is_some_and(|(start, edited_at)| start.since(edited_at) < MAX_EDIT_LEAD);
-    let is_store_at_fault =
-        store(own, callees).is_some_and(|(store, _)| is_cause(store) && !store.processes.is_empty());
+    let is_store_at_fault = store.is_some_and(Store::shows_cause);
     let mut compared = service
         .judged_deploy
         .iter()
@@ -107,7 +98,7 @@ pub(super) fn most_relevant(
         (Role::Console, profile.guest.is_some()),
         (Role::Logs, service.is_failing() || profile.is_down(service)),
         (Role::Requests, true),
-        (Role::Store, profile.store_options.is_some()),
+        (Role::Store, profile.store_pane.is_some()),
         (Role::Logs, true),
     ];
     let mut fitting = preferences

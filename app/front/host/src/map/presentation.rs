@@ -12,7 +12,11 @@ use qd_pane::companions::Role;
 use qd_services::{Service, map::Graph};
 use qd_watch::map::{Input, Member, MemberKind, Profile, Scene, SurveyRequest};
 
-use super::{details, panes, verdict};
+use super::{
+    details, panes,
+    stores::{Store, stores_of},
+    verdict,
+};
 use crate::pane::source::service_key;
 
 /// The verbs, details and panes of a node.
@@ -23,6 +27,8 @@ pub(super) struct NodeView {
     /// The worst problem in which it has a part.
     pub(super) finding: Option<Arc<Finding>>,
     pub(super) is_store: bool,
+    /// The stores that its tab can show. `panes` has the first.
+    pub(super) stores: Vec<Store>,
     /// Labels with their values, for its details.
     pub(super) fields: Vec<(&'static str, String)>,
     pub(super) panes: BTreeMap<Role, PaneSpec>,
@@ -49,7 +55,7 @@ impl SceneView {
         let impact = verdict::add(&mut scene, input);
         let mut members = HashMap::new();
         for (id, member) in &scene.members {
-            members.insert(id.clone(), NodeView::new(member, &scene, input));
+            members.insert(id.clone(), NodeView::new(id, member, &scene, input));
         }
         lend_panes(&mut members, &scene);
         let services = scene.members.values().filter_map(Member::tracked);
@@ -70,7 +76,7 @@ impl SceneView {
 }
 
 impl NodeView {
-    fn new(member: &Member, scene: &Scene, input: &Input<'_>) -> Self {
+    fn new(id: &str, member: &Member, scene: &Scene, input: &Input<'_>) -> Self {
         let tracked = match &member.kind {
             MemberKind::Service(tracked) => tracked,
             MemberKind::Address => {
@@ -96,14 +102,16 @@ impl NodeView {
         let callees = tracked.callees.iter().filter_map(|id| scene.members.get(id)?.tracked());
         let callees = Vec::from_iter(callees.map(|callee| (&callee.service, &callee.profile)));
         let finding = member.finding.as_deref();
-        let panes = panes::wanted(service, profile, &callees);
+        let stores = stores_of(id, scene);
+        let panes = panes::wanted((service, profile), &callees, stores.first());
         Self {
             service: Some(selection(service, profile, finding)),
             finding: member.finding.clone(),
-            is_store: profile.store_options.is_some(),
+            is_store: profile.store_pane.is_some(),
             fields: details::fields(service, profile, input),
-            most_relevant: panes::most_relevant(&panes, (service, profile), &callees, finding),
+            most_relevant: panes::most_relevant(&panes, (service, profile), stores.first(), finding),
             panes,
+            stores,
         }
     }
 
@@ -129,6 +137,7 @@ fn lend_panes(views: &mut HashMap<String, NodeView>, scene: &Scene) {
         };
         if member.tracked().is_none() {
             view.panes = nearest.panes;
+            view.stores = nearest.stores;
             view.most_relevant = nearest.most_relevant;
             // A wrong address is repaired in its caller's configuration.
             view.service = nearest.service.filter(|_| member.has_failing_call);

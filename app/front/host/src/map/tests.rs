@@ -2,18 +2,22 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use qd_core::Timestamp;
+use qd_core::{Severity, Timestamp};
+use qd_diagnosis::{Condition, Detail, Fact, Rule, Window};
 use qd_host_model::{HostState, Process, ProcessId, ProcessInfo, Sample, Socket, SocketState};
 use qd_kit::service::ServiceRef;
 use qd_pane::companions::Role;
-use qd_services::map::{Health, Node, Queue};
+use qd_services::{
+    ServiceFinder,
+    map::{Health, Node, Queue},
+};
 use qd_watch::{
     HostFacts,
     map::{Input, Survey, Tracker},
 };
 
-use super::{is_name, new_tracker, presentation::SceneView};
-use crate::discovery::store_options;
+use super::{is_name, new_tracker, presentation::SceneView, stores::StoreSlot};
+use crate::discovery::store_pane;
 
 const TICKS_PER_SECOND: u64 = 100;
 
@@ -24,6 +28,7 @@ struct Machine {
     seconds: u64,
     /// The measurements of an attached store pane.
     queue: Option<fn(&str) -> Option<Queue>>,
+    facts: HostFacts,
 }
 
 impl Machine {
@@ -87,6 +92,22 @@ impl Machine {
         Arc::make_mut(&mut self.sample.sockets).retain(|socket| socket.owner.is_none_or(|owner| owner.pid != pid));
     }
 
+    /// States that sessions of the server with this pid wait for a lock.
+    fn lock(&mut self, pid: u32) {
+        let entity = ServiceFinder::new(&self.sample).entity_of(self.sample.process_by_pid(pid).unwrap());
+        let condition = Condition {
+            rule: Rule::LockWait,
+            severity: Severity::Error,
+            ..Condition::default()
+        };
+        let fact = Fact::new(entity, self.sample.time, Detail::Condition(condition.into()));
+        self.facts = HostFacts::new(Arc::new(Window {
+            end: self.sample.time,
+            facts: vec![fact.into()],
+            ..Window::default()
+        }));
+    }
+
     fn scene(&self, tracker: &mut Tracker) -> SceneView {
         let state = HostState {
             sample: Arc::new(self.sample.clone()),
@@ -96,14 +117,14 @@ impl Machine {
         survey.has_searched = true;
         let input = Input {
             state: &state,
-            facts: &HostFacts::default(),
+            facts: &self.facts,
             survey: &survey,
             measured: &BTreeMap::new(),
             containers: &[],
             is_live: true,
             is_stale: false,
             is_name,
-            store_options,
+            store_pane,
             queue: self.queue.unwrap_or(|_| None),
         };
         SceneView::new(tracker.update(&input), &input)
@@ -302,4 +323,59 @@ fn a_store_has_a_queue_only_while_a_pane_measures_it() {
         })
     });
     assert_eq!(lengths(&machine), [("redis-server".to_owned(), 120)]);
+}
+
+/// Returns a machine on which the shop calls Redis, and PostgreSQL through PgBouncer.
+fn shop_with_database() -> Machine {
+    let mut machine = shop();
+    machine.start(50, 1, "pgbouncer", 6432);
+    machine.start(60, 1, "postgres", 5432);
+    machine.connect(30, 6432);
+    machine.connect(50, 5432);
+    machine.wait(100);
+    machine
+}
+
+/// Selects the centre of a map, and returns the name of the store that its tab shows.
+fn shown_store(machine: &Machine, name: &str, slot: &mut StoreSlot) -> String {
+    let scene = machine.scene(&mut new_tracker(name));
+    let stores = &scene.members[&scene.graph.centre].stores;
+    slot.update(&scene.graph.centre, stores);
+    slot.shown(stores).unwrap().name.clone()
+}
+
+#[test]
+fn a_locked_database_takes_the_place_of_a_healthy_store() {
+    let mut machine = shop_with_database();
+    machine.lock(60);
+    let scene = machine.scene(&mut new_tracker("shop"));
+    let shop = &scene.members[&scene.graph.centre];
+    let pane = &shop.panes[&Role::Store];
+    assert_eq!((pane.kind.as_str(), shop.most_relevant), ("db", Some(Role::Store)));
+    assert_eq!(pane.args, qd_pane::choice::options(&[("service", "postgres")]));
+    // A store that is selected shows itself.
+    for name in ["redis-server", "pgbouncer"] {
+        assert_eq!(shown_store(&machine, name, &mut StoreSlot::default()), name);
+    }
+}
+
+#[test]
+fn the_store_changes_on_request_or_when_another_begins_to_fail() {
+    let mut machine = shop_with_database();
+    let mut slot = StoreSlot::default();
+    let show_next = |machine: &Machine, slot: &mut StoreSlot| {
+        let scene = machine.scene(&mut new_tracker("shop"));
+        slot.show_next(&scene.members[&scene.graph.centre].stores);
+        shown_store(machine, "shop", slot)
+    };
+    assert_eq!(shown_store(&machine, "shop", &mut slot), "pgbouncer");
+    assert_eq!(show_next(&machine, &mut slot), "redis-server");
+
+    machine.lock(60);
+    assert_eq!(shown_store(&machine, "shop", &mut slot), "postgres");
+    let cycle = [(); 3].map(|()| show_next(&machine, &mut slot));
+    assert_eq!(cycle, ["pgbouncer", "redis-server", "postgres"]);
+
+    machine.facts = HostFacts::default();
+    assert_eq!(shown_store(&machine, "shop", &mut slot), "postgres");
 }

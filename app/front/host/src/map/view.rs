@@ -9,6 +9,7 @@ use qd_kit::{
     verbs::{SelectedService, ServiceVerb},
 };
 use qd_map_view::{Direction, ServiceMap};
+use qd_os::text::escape_line;
 use qd_pane::{
     MonitorHooks, RecordingHooks, RootViewHooks, SessionHooks, SessionLinks,
     companions::{Companions, Role},
@@ -26,6 +27,7 @@ pub(super) enum Action {
     ShowDetails,
     OpenTab,
     GoToStore,
+    ShowOtherStore,
 }
 
 impl View for MapView {
@@ -61,6 +63,14 @@ impl View for MapView {
         let store = ActionSpec::new(store_keys, "go to the store's pane", Action::GoToStore)
             .hint("store")
             .require(has_store, "it uses no store that qd knows");
+        let other = member.and_then(|member| self.store_slot.next(&member.stores));
+        let other_label = match other {
+            Some(other) => format!("show its other store, {}", escape_line(&other.name)),
+            None => "show its other store".to_owned(),
+        };
+        let other_store = ActionSpec::new("O", other_label, Action::ShowOtherStore)
+            .hint("other store")
+            .require(has_store && other.is_some(), "it uses no other store that qd knows");
         let moves = ServiceMap::actions().into_iter().map(|spec| spec.map(Action::Move));
         let is_centre = self
             .map
@@ -73,14 +83,16 @@ impl View for MapView {
                 member.is_some_and(|member| member.service.is_some()),
                 "it is no service",
             );
-        let all = [details, store].into_iter().chain(moves).chain([centre]);
+        let all = [details, store, other_store].into_iter().chain(moves).chain([centre]);
         all.map(|spec| spec.require(member.is_some(), "the map is empty"))
             .collect()
     }
 
     fn access(&self, action: &Action) -> Option<Access> {
         Some(match action {
-            Action::Move(_) | Action::ShowDetails | Action::OpenTab | Action::GoToStore => Access::Read,
+            Action::Move(_) | Action::ShowDetails | Action::OpenTab | Action::GoToStore | Action::ShowOtherStore => {
+                Access::Read
+            }
         })
     }
 
@@ -89,6 +101,11 @@ impl View for MapView {
             Action::Move(direction) => self.map.step(direction),
             Action::GoToStore => {
                 self.store_visits += 1;
+                self.update_companions(cx);
+            }
+            Action::ShowOtherStore => {
+                let stores = self.selected().ok_or("the map is empty")?.stores.clone();
+                self.store_slot.show_next(&stores);
                 self.update_companions(cx);
             }
             Action::OpenTab => {

@@ -79,6 +79,7 @@ impl HostView {
         if let Some(Item::Service(service)) = selected_item(cx) {
             all.extend(self.service_actions(service));
         }
+        all.extend(self.database_action(cx));
         all.extend([self.logs_action(cx), self.why_action(cx)]);
         if matches!(tab, FINDINGS | PROCESSES | NETWORK | SERVICES) {
             all.extend(self.process_actions(cx));

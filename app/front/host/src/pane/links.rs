@@ -5,20 +5,27 @@ use std::{
     sync::Arc,
 };
 
+use qd_database::local::product_of;
 use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
 use qd_kit::ActionSpec;
 use qd_os::text::escape_line;
 use qd_pane::{Refused, view::pane_spec};
-use qd_services::{Server, ServiceKind};
+use qd_services::{Server, ServiceFinder, ServiceKind};
 use qd_watch_tables::Item;
 
 use super::{
     Context, HostView,
     actions::{Action, spec_or_reason},
     selected_item,
+    verbs::from_process,
+};
+use crate::{
+    discovery::{DATABASE_KIND, is_hidden_database},
+    files::FileWatch,
 };
 
 pub(super) const JOURNAL: &str = "open the unit's log in the journal";
+const DATABASE: &str = "open the database's sessions and locks";
 
 /// The name, key, label and hint of each probe of a process.
 const PROBES: [(&str, &str, &str, Option<&str>); 6] = [
@@ -142,6 +149,35 @@ impl HostView {
         all.into_iter().map(|spec| spec.disabled(self.live_blocker())).collect()
     }
 
+    /// Returns the action that opens the database pane, if a process is a database that still runs.
+    fn database_link(&self, process: &Arc<Process>) -> Option<Result<Action, Refused>> {
+        product_of(process)?;
+        let state = self.state()?;
+        let finder = ServiceFinder::new(&state.sample).with_container_names(FileWatch::container_name);
+        let selected = from_process(process, &finder, state)?;
+        let options = [("service", selected.service()?.name())];
+        Some(self.link(process.info.display_name(), DATABASE_KIND, &options))
+    }
+
+    /// Returns the same for a port whose process is hidden.
+    fn hidden_database_link(&self, service: &Server) -> Option<Result<Action, Refused>> {
+        let sample = &self.state()?.sample;
+        let listener = service
+            .listeners
+            .iter()
+            .find(|socket| is_hidden_database(socket, sample))?;
+        let name = format!("port {}", listener.local?.port());
+        Some(self.link(&name, DATABASE_KIND, &[("service", &name)]))
+    }
+
+    /// Opens the database that the selected finding blames, as for a queue behind a lock.
+    pub(super) fn database_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
+        let finding = selected_item(cx).filter(|item| matches!(item, Item::Finding(_)))?;
+        let action = self.database_link(process_of(finding, self.state()?)?)?;
+        let spec = spec_or_reason("o", DATABASE, action).hint("sessions");
+        Some(spec.disabled(self.live_blocker()))
+    }
+
     /// Returns the panes for a service. `o` opens the first one that is available.
     pub(super) fn service_actions(&self, service: &Server) -> Vec<ActionSpec<Action>> {
         let process = service.process.and_then(|id| self.state()?.sample.process(id));
@@ -179,7 +215,12 @@ impl HostView {
             ServiceKind::Database => vec![logs, proxy_to("opaque")],
             ServiceKind::Other => vec![traffic, proxy_to("reverse"), proxy_to("opaque")],
         };
-        let mut offers: Vec<_> = offers.into_iter().flatten().collect();
+        let database = match process {
+            Some(process) => self.database_link(process),
+            None => self.hidden_database_link(service),
+        };
+        let database = database.map(|action| (DATABASE.to_owned(), action));
+        let mut offers: Vec<_> = database.into_iter().chain(offers.into_iter().flatten()).collect();
         offers.sort_by_key(|(_, action)| action.is_err());
         let spec = |(index, (label, action)): (usize, (String, Result<Action, Refused>))| {
             let spec = spec_or_reason(if index == 0 { "o" } else { "" }, escape_line(&label), action);

@@ -14,7 +14,11 @@ use qd_watch_tables::Item;
 use super::{Context, HostView, SERVICES, Selection, links::process_of};
 use crate::selection::{from_entity, from_service, from_steps, unit, with_mention, with_start};
 
-fn from_process(process: &Arc<Process>, finder: &ServiceFinder<'_>, state: &HostState) -> Option<SelectedService> {
+pub(super) fn from_process(
+    process: &Arc<Process>,
+    finder: &ServiceFinder<'_>,
+    state: &HostState,
+) -> Option<SelectedService> {
     // The pid of a process that has exited may already be another's.
     let process = state
         .sample

@@ -38,6 +38,17 @@ const OWN: Contents = &[
     ("D", "kills the selected node, to watch the others take over"),
     ("qd kv put", "writes a key from any shell of this session"),
 ];
+const DATABASE: Contents = &[
+    ("1 Sessions", "who is connected, by service, and who holds which lock"),
+    ("2 Statements", "the statements that take the time"),
+    ("3 Replication", "its role, and the lag of its replicas"),
+    ("4 Tables", "their sizes, growth and scans"),
+    ("D", "ends a session after a question; all else only reads"),
+];
+const PGBOUNCER: Contents = &[
+    ("1 Sessions", "its clients, by service"),
+    ("2 Pools", "its pools, and how long clients wait for a connection"),
+];
 
 /// Returns the views and keys of the store that a row opens.
 pub(super) fn contents(target: &Target) -> Contents {
@@ -46,11 +57,14 @@ pub(super) fn contents(target: &Target) -> Contents {
             .into_iter()
             .find(|name| options.contains_key(*name)),
         Launch::Form(template, _) => Some(*template),
+        Launch::Pane(_) if target.facts.iter().any(|(_, value)| value == "PgBouncer") => return PGBOUNCER,
+        Launch::Pane(spec) => Some(spec.kind.as_str()),
         Launch::Configured if target.name == "sample" => return OWN,
         _ => None,
     };
     match protocol {
         Some("redis") => REDIS,
+        Some("db") => DATABASE,
         Some("etcd") => ETCD,
         Some("pd" | "tikv") => TIKV,
         _ => &[],

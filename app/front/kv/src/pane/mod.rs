@@ -91,13 +91,14 @@ pub(crate) const KIND: PaneKind = {
     kind.inlet = Some(qd_core::inlet::InletKind::Keys);
     kind.attach_options = &["etcd", "pd", "redis"];
     kind.choice.subject = "a store";
-    kind.choice.none_found = "No etcd, TiKV or Redis was found on this machine.";
+    kind.choice.none_found = "No etcd, TiKV, Redis, PostgreSQL or MySQL was found on this machine.";
     kind.choice.sample = "start 3 nodes in this session";
     kind.choice.contents = choice::contents;
     kind.choice.forms = &[
         ("other etcd\u{2026}", "etcd"),
         ("other TiKV\u{2026}", "tikv"),
         ("other Redis\u{2026}", "redis"),
+        ("PostgreSQL or MySQL\u{2026}", "db"),
     ];
     kind.choice.configured = options::configured_target;
     kind

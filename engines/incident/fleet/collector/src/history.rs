@@ -1,6 +1,6 @@
 //! Reads the history of one service from its logs.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use qd_compare::{HostHistory, Machine};
 use qd_history::{Second, ServiceHistory, second_of};
@@ -16,18 +16,12 @@ use crate::{
     protocol::{HistoryQuery, MAX_MESSAGE_BYTES, Message},
 };
 
-/// The wait for the units, commands and sockets of processes, which the sampler reads in the background.
-const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lengths in seconds to which intervals are joined, until the history fits into a message.
 const RESOLUTIONS: [i64; 5] = [1, 10, 60, 600, 6 * 3600];
 
 fn read(query: &HistoryQuery) -> Result<HostHistory, qd_services::SelectError> {
     let mut sampler = Sampler::new(SamplerConfig::default());
-    sampler.ignore_events();
-    sampler.list_all_sockets();
-    sampler.sample();
-    sampler.wait_for_workers(SAMPLE_TIMEOUT);
-    let sample = Arc::new(sampler.sample());
+    let sample = Arc::new(sampler.sample_once());
     let containers = if sampler.is_scoped() {
         Vec::new()
     } else {

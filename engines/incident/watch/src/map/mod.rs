@@ -11,7 +11,7 @@ mod sharers;
 mod survey;
 mod tracker;
 
-pub use profile::Profile;
+pub use profile::{Profile, StorePane};
 pub use scene::{Member, MemberKind, Scene, TrackedService};
 pub use survey::{Survey, SurveyRequest};
 pub use tracker::{Input, Tracker};

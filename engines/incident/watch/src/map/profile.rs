@@ -9,8 +9,14 @@ use qd_services::{Service, Services, bound_endpoint, select};
 
 use super::tracker::Input;
 
-/// The options of a KV pane, by name.
-pub(super) type StoreOptions = BTreeMap<String, String>;
+/// The pane that attaches to a store.
+#[derive(Debug, Clone)]
+pub struct StorePane {
+    /// Its kind.
+    pub kind: &'static str,
+    /// Its options, by name.
+    pub options: BTreeMap<String, String>,
+}
 
 /// The last known state of a service that has been on the map.
 #[derive(Debug, Clone, Default)]
@@ -30,8 +36,8 @@ pub struct Profile {
     /// Whether it has had a port or requests.
     pub has_served: bool,
     has_listened: bool,
-    /// The options that attach a KV pane to it, if it is a store.
-    pub store_options: Option<StoreOptions>,
+    /// The pane that attaches to it, if it is a store.
+    pub store_pane: Option<StorePane>,
     /// The name of the guest that it runs.
     pub guest: Option<String>,
     /// The paths of its configuration.
@@ -74,10 +80,10 @@ impl Profile {
         self.guest = service.guest_name().map(str::to_owned).or(self.guest.take());
         // The address of a container that has stopped goes to the next one that starts.
         let earlier = self
-            .store_options
+            .store_pane
             .take()
             .filter(|_| service.entity.kind != EntityKind::Container);
-        self.store_options = (input.store_options)(service, sample).or(earlier);
+        self.store_pane = (input.store_pane)(service, sample).or(earlier);
         let Some(setup) = input.survey.setups.get(&service.entity) else {
             return;
         };

@@ -314,7 +314,7 @@ impl<'a> SceneBuilder<'a> {
             None if has_successes => Health::Healthy,
             None => Health::Unknown,
         };
-        let address = profile.store_options.as_ref().and_then(|options| options.get("redis"));
+        let address = profile.store_pane.as_ref().and_then(|pane| pane.options.get("redis"));
         node.queue = address
             .filter(|_| !is_down)
             .and_then(|address| (self.input.queue)(address));

@@ -13,7 +13,7 @@ use qd_services::{
 
 use super::{
     calls::{CallFinder, Link, NodeKey, attribute_requests},
-    profile::{Profile, StoreOptions},
+    profile::{Profile, StorePane},
     scene::{Problem, Scene, SceneBuilder},
     survey::{Survey, SurveyRequest},
 };
@@ -47,8 +47,8 @@ pub struct Input<'a> {
     pub is_stale: bool,
     /// Returns whether commands take a text as a service's name, and not as an address or a pid.
     pub is_name: fn(&str) -> bool,
-    /// Returns the options that attach a KV pane to a service, if that is a store within reach.
-    pub store_options: fn(&Service, &Sample) -> Option<StoreOptions>,
+    /// Returns the pane that attaches to a service, if that is a store within reach.
+    pub store_pane: fn(&Service, &Sample) -> Option<StorePane>,
     /// Returns the longest queue of the Redis at an address, if a pane is attached to it. The past has none.
     pub queue: fn(&str) -> Option<Queue>,
 }

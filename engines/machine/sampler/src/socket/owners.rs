@@ -5,15 +5,35 @@
 use std::{
     collections::{BTreeSet, HashMap},
     os::unix::fs::MetadataExt,
+    sync::Arc,
 };
 
 use qd_host_model::{Process, ProcessId, Sample, SocketState};
-use qd_inspect::{cgroup, sockets::SocketActivity};
+use qd_inspect::{
+    cgroup,
+    sockets::{SocketActivity, socket_activity},
+};
 
 /// Programs that run beside a server, and do not hold its sockets.
 const HELPERS: &str = "sh bash dash ash zsh sleep tee cat logger rotatelogs timeout flock su sudo runuser npm tini \
                        dumb-init docker-init mysqld_safe mariadbd-safe";
 const MAX_DEPTH: usize = 8;
+/// The limit on the connections whose owners [`infer_owners`] looks for. Listeners always count.
+const MAX_SOCKETS: usize = 20_000;
+
+/// Gives each socket with a hidden owner the main process of its program, if only one program fits.
+pub fn infer_owners(sample: &mut Sample) {
+    let mut sockets = Vec::new();
+    let _owners_stay_hidden = socket_activity(&mut |activity| {
+        if sockets.len() < MAX_SOCKETS || activity.socket.state == SocketState::Listen {
+            sockets.push(activity);
+        }
+    });
+    let owners = likely_owners(sample, &sockets, &|_| true);
+    for socket in Arc::make_mut(&mut sample.sockets) {
+        socket.owner = socket.owner.or_else(|| owners.get(&socket.cookie).copied());
+    }
+}
 
 /// Returns the main process of the only program that can hold each `wanted` socket, by the socket's cookie.
 ///

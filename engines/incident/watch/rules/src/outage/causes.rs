@@ -1,11 +1,12 @@
 //! Turns the address or path in an error into its cause.
 
 use std::{
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
 
+use qd_catalog::Catalog;
 use qd_core::{Severity, Timestamp};
 use qd_diagnosis::{Basis, Call, CallFailure, Detail, Endpoint, Role, text};
 use qd_host_model::{
@@ -16,6 +17,7 @@ use qd_host_model::{
 use super::{
     HALTED, exits, fault_of, link, list,
     listeners::{Listeners, Target, listeners_on, owner},
+    locks,
     reporters::repeats_database,
     sockets,
     symptoms::{Client, Symptom},
@@ -464,6 +466,11 @@ impl Search<'_> {
         let Some(client) = self.client.process.filter(|_| is_vague) else {
             return;
         };
+        if let Some((server, address)) = self.locked_database(client) {
+            let cause = infer(found, locks::timed_out(server, client));
+            self.mark_edge(found, Endpoint::Tcp(address, None), Some(server), CallFailure::Inferred);
+            return link(found, self.effect, cause, Basis::Inferred);
+        }
         for (server, address) in self.listeners.servers_of(sample, client.id.pid) {
             let errors = fault_of(sample, found, server, &[&LOG_ERRORS])
                 .filter(|it| found[*it].condition.severity >= Severity::Error);
@@ -478,6 +485,24 @@ impl Search<'_> {
         if let Some(cause) = fault_of(sample, found, client, &[&CONNECT_FAILURE]) {
             link(found, self.effect, cause, Basis::Inferred);
         }
+    }
+
+    /// Returns the database whose lock timeout the error quotes, if the client is connected to only one such server.
+    fn locked_database(&self, client: &Process) -> Option<(&Arc<Process>, SocketAddr)> {
+        if self.error.class != ErrorClass::Locked {
+            return None;
+        }
+        let catalog = Catalog::current();
+        let product = catalog.classify(None, None, &self.error.text).setting_owner?;
+        let is_product = |server: &Process| {
+            let program = catalog.by_executable(&server.info.name);
+            program.is_some_and(|program| program.name == product)
+        };
+        let servers = self.listeners.servers_of(self.context.sample, client.id.pid);
+        let mut databases = servers.filter(|(server, _)| is_product(server));
+        let (first, address) = databases.next()?;
+        let is_only_one = databases.all(|(other, _)| other.id == first.id);
+        is_only_one.then_some((first, address))
     }
 
     fn port_in_use(&self) -> Option<Observation> {

@@ -1,9 +1,9 @@
 //! Chains and cycles of file locks, and database sessions that wait for a lock.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use qd_core::Severity;
-use qd_diagnosis::text;
+use qd_diagnosis::{Text, text};
 use qd_host_model::{
     Process, Sample, Socket,
     evidence::{FileLock, SessionState},
@@ -14,6 +14,7 @@ use super::{list, main_process, pid_label, processes::is_working};
 use crate::{
     context::Context,
     observation::{Observation, seconds},
+    processes::label,
     quotes::{LONG_QUOTE, SHORT_QUOTE, quote},
     table::outage::{DEADLOCK, IDLE_TRANSACTION, LOCK_WAIT},
 };
@@ -174,6 +175,11 @@ fn sessions(context: &Context<'_>, server: u32, all: &[&SessionState]) -> Option
         seconds(longest(&waiting)),
         list(waiting.iter().map(describe))
     ));
+    observation.condition.advice = Some(if is_replication {
+        text!("Next: `qd db replication pid:{}` shows the standbys.", server.id.pid)
+    } else {
+        blocker_advice(server)
+    });
     if !others.is_empty() && !is_replication {
         let candidates = list(others.iter().map(describe));
         observation.note(format!(
@@ -183,10 +189,29 @@ fn sessions(context: &Context<'_>, server: u32, all: &[&SessionState]) -> Option
     (waiting.len() >= MIN_QUEUE || longest(&waiting) >= LOCK_WAIT.threshold).then_some(observation)
 }
 
+/// Describes a database in which the statements of a client have waited for a lock until they timed out.
+///
+/// MySQL shows nothing of its sessions outside, and PostgreSQL's titles miss the waits that a short timeout ends.
+pub(super) fn timed_out(server: &Arc<Process>, client: &Process) -> Observation {
+    let summary = text!("{subject}: statements time out waiting for a lock");
+    let mut observation = Observation::for_process(&LOCK_WAIT, server, summary);
+    observation.note(format!(
+        "Inference: {} logs that timeout, and is connected to no other local server of this kind.",
+        label(client)
+    ));
+    observation.condition.advice = Some(blocker_advice(server));
+    observation
+}
+
+fn blocker_advice(server: &Process) -> Text {
+    text!(
+        "Next: `qd db pid:{}` shows the session that holds the lock, and can end it.",
+        server.id.pid
+    )
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use qd_host_model::{ProcessId, ProcessInfo};
 
     use super::*;

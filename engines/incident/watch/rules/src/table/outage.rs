@@ -119,7 +119,7 @@ pub(crate) static LOCK_WAIT: HostRule = HostRule {
     threshold: 3.5,
     release: 0.0,
     unit: "s",
-    advice: "Find out why the holder does not finish. In PostgreSQL, pg_blocking_pids(PID) names it.",
+    advice: "Find out why the holder does not finish.",
     ..AT_ONCE
 };
 

@@ -215,6 +215,39 @@ fn a_stuck_server_and_its_proxy_are_victims_of_a_locked_database() {
     machine.wait(1);
     let finding = machine.expect("lock-wait", Some(DATABASE));
     assert!(finding.summary.contains("web has errors"), "{}", finding.summary);
+    assert!(finding.advice.as_ref().unwrap().contains("`qd db pid:300`"));
+}
+
+#[test]
+fn a_clients_lock_timeouts_lead_only_to_the_database_that_words_them_so() {
+    const DATABASE: u32 = 300;
+    const MYSQL_TIMEOUT: &str = "(1205, 'Lock wait timeout exceeded; try restarting transaction')";
+    for (program, error, rule, culprit) in [
+        ("mariadbd", MYSQL_TIMEOUT, "lock-wait", DATABASE),
+        (
+            "postgres",
+            "canceling statement due to lock timeout",
+            "lock-wait",
+            DATABASE,
+        ),
+        ("postgres", MYSQL_TIMEOUT, "log-errors", SHOP),
+        ("mariadbd", "database is locked", "log-errors", SHOP),
+    ] {
+        let mut machine = machine();
+        machine.spawn(DATABASE, program, 500.0);
+        listen(&mut machine, DATABASE, "127.0.0.1:7000");
+        let connection = Socket {
+            state: SocketState::Established,
+            local: "127.0.0.1:5".parse().ok(),
+            peer: "127.0.0.1:7000".parse().ok(),
+            owner: Some(machine.process(SHOP).id),
+            ..Socket::default()
+        };
+        Arc::make_mut(&mut machine.sample.sockets).push(connection);
+        log(&mut machine, SHOP, ErrorClass::Locked, "").patterns[0].example.text = error.to_owned();
+        machine.wait(1);
+        machine.expect(rule, Some(culprit));
+    }
 }
 
 #[test]
