@@ -5,6 +5,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::statement::Statement;
 
+/// The timeout of qd's own statements. A session that takes longer is another program, whatever its name.
+const MAX_MONITOR_SECONDS: f64 = 3.0;
+/// The states of MySQL's threads that read or write files.
+const IO_STATES: [&str; 6] = [
+    "Copying to tmp table on disk",
+    "converting HEAP to ondisk",
+    "Converting HEAP to Aria",
+    "waiting for handler commit",
+    "Commit",
+    "Flushing tables",
+];
+/// The states of MySQL's threads that wait for a client or a timer, apart from those that start with "Waiting".
+const OTHER_STATES: [&str; 5] = [
+    "User sleep",
+    "Writing to net",
+    "Reading from net",
+    "Sending to client",
+    "Receiving from client",
+];
+
+pub(crate) const ADVISORY_LOCK: &str = "an advisory lock";
+pub(crate) const ROW_LOCK: &str = "a row lock";
+pub(crate) const TABLE_LOCK: &str = "a table lock";
+pub(crate) const GLOBAL_LOCK: &str = "the global read lock (FLUSH TABLES WITH READ LOCK)";
+/// The wait of a client of PgBouncer that has no server connection yet.
+pub(crate) const POOL_QUEUED: &str = "Pool:Queued";
+/// The wait of a client of PgBouncer that has one. Only the server knows whether it runs a statement.
+pub(crate) const POOL_LINKED: &str = "Pool:Linked";
+
 /// The kind of server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -93,6 +122,7 @@ pub enum WaitKind {
 
 /// One session of a server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Session {
     /// PostgreSQL's pid or MySQL's connection ID.
     pub id: u64,
@@ -108,6 +138,10 @@ pub struct Session {
     pub origin: Option<Origin>,
     /// Whether it runs a statement.
     pub is_active: bool,
+    /// Whether its transaction has failed, and awaits a rollback.
+    pub is_aborted: bool,
+    /// Whether it claims to be another qd. Any client can do that, so it is listed and judged as a blocker all the same.
+    pub is_monitor: bool,
     /// The running statement, or else the last one if the server keeps it.
     pub statement: Statement,
     /// That statement with its literals. It is only for the screen, and is never serialised.
@@ -133,6 +167,77 @@ pub struct Session {
     pub progress: Option<Progress>,
 }
 
+impl Session {
+    /// Returns the kind of lock that it waits for, with its article: `a row lock`.
+    pub fn lock(&self) -> Option<&'static str> {
+        Some(match self.wait.as_str() {
+            "Lock:transactionid" | "Lock:tuple" | "LOCK WAIT" => ROW_LOCK,
+            "Lock:relation" | "Waiting for table level lock" => TABLE_LOCK,
+            "Lock:advisory" | "User lock" => ADVISORY_LOCK,
+            "Waiting for global read lock" | "Waiting for backup lock" | "Waiting for commit lock" => GLOBAL_LOCK,
+            "Waiting for table flush" => "a table flush lock",
+            wait if wait.ends_with("metadata lock") => "a metadata lock",
+            wait if wait.starts_with("Lock:") => "a lock",
+            _ => return None,
+        })
+    }
+
+    /// Returns whether it has left a transaction open, which may be an aborted one.
+    pub fn is_idle_in_transaction(&self) -> bool {
+        !self.is_active && (self.transaction_seconds.is_some() || self.is_aborted)
+    }
+
+    /// Returns whether its commit waits for a replica's acknowledgement.
+    pub fn waits_for_standby(&self) -> bool {
+        self.wait == "IPC:SyncRep" || self.wait.contains("semi-sync ACK")
+    }
+
+    /// Returns whether it is another qd that runs, or has just run, one of its brief statements.
+    pub fn is_sampling(&self) -> bool {
+        let seconds = if self.is_active {
+            Some(self.seconds)
+        } else {
+            self.last_seconds
+        };
+        self.is_monitor && seconds.is_none_or(|seconds| seconds <= MAX_MONITOR_SECONDS) && self.lock().is_none()
+    }
+
+    /// Returns the class of its load. An idle session has none, and neither has another qd's sample.
+    pub fn wait_kind(&self) -> Option<WaitKind> {
+        if !self.is_active || self.is_sampling() {
+            return None;
+        }
+        let wait = self.wait.as_str();
+        // PostgreSQL reports `TYPE:EVENT` only during a wait, but MySQL also has states for its work.
+        let is_other_wait = wait.contains(':') || wait.starts_with("Waiting") || OTHER_STATES.contains(&wait);
+        Some(if self.lock().is_some() {
+            WaitKind::Lock
+        } else if wait.starts_with("IO:") || IO_STATES.contains(&wait) {
+            WaitKind::Io
+        } else if is_other_wait {
+            WaitKind::Other
+        } else {
+            WaitKind::Cpu
+        })
+    }
+
+    /// Returns its state in a few words: `active`, `idle in transaction` or `waits for orders`.
+    pub fn state_label(&self) -> String {
+        let label = match self.lock() {
+            Some(GLOBAL_LOCK) => "waits for the global read lock",
+            Some(lock) => return format!("waits for {}", self.locked_object.as_deref().unwrap_or(lock)),
+            None if self.waits_for_standby() => "waits for a standby",
+            None if self.wait == POOL_QUEUED => "waits for the pool",
+            None if self.wait == POOL_LINKED => "has a connection",
+            None if self.is_active => "active",
+            None if self.is_aborted => "idle in transaction (aborted)",
+            None if self.is_idle_in_transaction() => "idle in transaction",
+            None => "idle",
+        };
+        label.to_owned()
+    }
+}
+
 /// One of PgBouncer's pools.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
@@ -156,4 +261,46 @@ pub struct Pool {
     pub wait_seconds: f64,
     /// Whether its database is paused.
     pub is_paused: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn active(wait: &str) -> Session {
+        Session {
+            is_active: true,
+            wait: wait.to_owned(),
+            ..Session::default()
+        }
+    }
+
+    #[test]
+    fn waits_of_both_dialects_have_a_kind() {
+        for (wait, kind) in [
+            ("", WaitKind::Cpu),
+            ("Sending data", WaitKind::Cpu),
+            ("Lock:tuple", WaitKind::Lock),
+            ("Waiting for table metadata lock", WaitKind::Lock),
+            ("IO:DataFileRead", WaitKind::Io),
+            ("waiting for handler commit", WaitKind::Io),
+            ("LWLock:WALWrite", WaitKind::Other),
+            ("User sleep", WaitKind::Other),
+        ] {
+            assert_eq!(active(wait).wait_kind(), Some(kind), "{wait}");
+        }
+        assert_eq!(Session::default().wait_kind(), None);
+    }
+
+    #[test]
+    fn only_a_brief_statement_of_another_monitor_is_no_load() {
+        let monitor = |wait, seconds| Session {
+            is_monitor: true,
+            seconds,
+            ..active(wait)
+        };
+        assert_eq!(monitor("", 0.4).wait_kind(), None);
+        assert_eq!(monitor("", 20.0).wait_kind(), Some(WaitKind::Cpu));
+        assert_eq!(monitor("Lock:tuple", 0.4).wait_kind(), Some(WaitKind::Lock));
+    }
 }

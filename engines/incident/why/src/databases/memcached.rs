@@ -1,10 +1,14 @@
 //! Observes memcached's statistics.
 
+use qd_database::{
+    DatabaseError, Result,
+    row::{Counters, Row},
+    verdict::refusal_note,
+};
 use qd_diagnosis::{Rule, text};
 
 use super::{
-    connection::{Connection, DatabaseError, Identity, MAX_VALUES, Result},
-    row::{Counters, Row},
+    connection::{Connection, MAX_VALUES},
     server::Server,
 };
 use crate::suspect::{Strength, Suspect};
@@ -23,8 +27,8 @@ pub(super) fn examine(server: &Server<'_>) {
                 server.report(
                     vec![
                         server
-                            .connection_limit(text!("maxconns, option -c"), Vec::new())
-                            .with_note(error.note()),
+                            .connection_limit(text!("maxconns, option -c"), &[])
+                            .with_note(refusal_note(&error)),
                     ],
                     None,
                 );
@@ -34,25 +38,25 @@ pub(super) fn examine(server: &Server<'_>) {
 }
 
 fn read_stats(connection: &mut Connection<'_>) -> Result<Row> {
-    let mut stats = Row::default();
+    let mut stats = Vec::new();
     for _ in 0..MAX_VALUES {
         let line = connection.read_line()?;
         match line.strip_prefix("STAT ").and_then(|it| it.split_once(' ')) {
-            Some((name, value)) => stats.0.insert(name.to_owned(), value.to_owned()),
-            None if line == "END" => return Ok(stats),
+            Some((name, value)) => stats.push((name.to_owned(), value.to_owned())),
+            None if line == "END" => return Ok(Row::from_iter(stats)),
             None => {
                 return Err(DatabaseError::Refused {
                     code: String::new(),
                     message: line,
                 });
             }
-        };
+        }
     }
     Err(DatabaseError::InvalidReply)
 }
 
 fn observe(server: &Server<'_>) -> Result<Counters> {
-    let mut connection = Connection::open(server, Identity::Caller)?;
+    let mut connection = Connection::open(server)?;
     let before = connection.request(b"stats\r\n", read_stats)?;
     std::thread::sleep(server.time);
     Ok(Counters {
@@ -69,10 +73,7 @@ fn judge(server: &Server<'_>, stats: &Counters) -> Vec<Suspect> {
         .iter()
         .any(|it| stats.before.number(it) > 0.0 && stats.delta(it) > 0.0)
     {
-        found.push(server.connection_limit(
-            text!("maxconns is {}", stats.after.number("max_connections")),
-            Vec::new(),
-        ));
+        found.push(server.connection_limit(text!("maxconns is {}", stats.after.number("max_connections")), &[]));
     }
     let hit_rate = stats.delta("get_hits") / stats.delta("cmd_get");
     let mut check = |counter: &str, rule, summary, option: &str| {
@@ -119,8 +120,14 @@ mod tests {
 
     #[test]
     fn evictions_count_only_with_a_poor_hit_rate() {
-        let judged = |changes| {
-            headlines(|it| judge(it, &Counters::recorded("evictions=0|cmd_get=0|get_hits=0", changes))).concat()
+        let judged = |changes: &str| {
+            let before = "evictions=0|cmd_get=0|get_hits=0";
+            let counters = Counters {
+                before: Row::parse(before, '|'),
+                after: Row::parse(&format!("{before}|{changes}"), '|'),
+                seconds: 3.0,
+            };
+            headlines(|server| judge(server, &counters)).concat()
         };
         assert_eq!(judged("evictions=9|cmd_get=100|get_hits=95"), "");
         assert_eq!(judged("evictions=9"), "");

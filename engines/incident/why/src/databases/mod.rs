@@ -1,22 +1,17 @@
 //! Reads the activity of a local database with fixed read-only statements.
 //!
-//! Each server's module first records an observation and then judges it. No password is ever sent, and no statement
-//! contains another program's text. Any user can give a process a server's name, so replies are untrusted.
+//! `qd-database` reads and judges the SQL servers. The modules of Redis and memcached first record an observation and
+//! then judge it. No password is ever sent. Any user can give a process a server's name, so replies are untrusted.
 
-mod clients;
 mod connection;
-mod locks;
 mod memcached;
-mod mysql;
-mod postgres;
 mod redis;
-mod row;
 mod server;
-mod sessions;
-mod statement;
-mod tables;
+mod sql;
 
 use std::time::{Duration, Instant};
+
+use qd_database::local;
 
 use self::server::Server;
 use crate::{
@@ -31,19 +26,19 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) fn examine(investigation: &Investigation, scene: &Scene, service: &Service, time: Duration) {
     for process in &service.processes {
         let check = match process.info.name.as_str() {
-            "postgres" | "postmaster" => postgres::examine,
-            "pgbouncer" => postgres::pgbouncer::examine,
-            "mysqld" | "mariadbd" => mysql::examine,
+            _ if local::product_of(process).is_some() => sql::examine,
             "redis-server" | "valkey-server" => redis::examine,
             "memcached" => memcached::examine,
             _ => continue,
+        };
+        let Some(local) = local::describe_process(&scene.finder(), service, process.id.pid) else {
+            continue;
         };
         return check(&Server {
             investigation,
             scene,
             service,
-            pid: process.id.pid,
-            uid: process.info.uid,
+            local,
             time,
             deadline: Instant::now() + time + GRACE_PERIOD,
         });

@@ -1,32 +1,62 @@
 //! The server under examination, and the reports that all kinds share.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use qd_core::Severity;
+use qd_database::{
+    DatabaseError, Result,
+    connection::{Gate, LocalServer, Sent},
+    local::Resolver,
+    model::{ClientAddress, Origin},
+    reader::Gap,
+    row::duration,
+    verdict::{self, Fault},
+};
 use qd_diagnosis::{Coverage, Rule, Text, text};
 
-use super::{
-    clients::{self, Client},
-    connection::{DatabaseError, Result},
-    row::duration,
-};
 use crate::{
+    SentKind,
     investigation::Investigation,
     scene::{Scene, Service},
     suspect::{Harm, Strength, Suspect},
 };
 
 const AREA: &str = "databases";
-/// A wait of this length is harm by itself.
-pub(super) const STUCK_SECONDS: f64 = 5.0;
+
+/// An investigation's permits for one server.
+struct Permits {
+    investigation: Investigation,
+    peer: String,
+    deadline: Instant,
+}
+
+impl Gate for Permits {
+    fn permit(&self, sent: Sent) -> Result<()> {
+        let kind = match sent {
+            Sent::Connection => SentKind::Connection,
+            Sent::Statement => SentKind::Statement,
+        };
+        if Instant::now() >= self.deadline {
+            return Err(DatabaseError::TimedOut);
+        }
+        let is_permitted = self.investigation.permit(kind, &self.peer);
+        is_permitted.then_some(()).ok_or(DatabaseError::NotPermitted)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
+    }
+}
 
 pub(super) struct Server<'a> {
     pub(super) investigation: &'a Investigation,
     pub(super) scene: &'a Scene,
     pub(super) service: &'a Service,
-    /// The process that listens.
-    pub(super) pid: u32,
-    pub(super) uid: Option<u32>,
+    /// The process that listens, and its sockets.
+    pub(super) local: LocalServer,
     /// The length of the observation.
     pub(super) time: Duration,
     /// The time after which nothing is sent or awaited.
@@ -49,41 +79,57 @@ impl Server<'_> {
         suspect
     }
 
-    /// Creates a delay, or a warning if clients have waited long enough to count as stuck.
-    pub(super) fn stall(&self, rule: Rule, strength: Strength, seconds: f64, summary: Text) -> Suspect {
-        if seconds >= STUCK_SECONDS {
-            self.warning(rule, strength, summary)
-        } else {
-            self.delay(rule, strength, summary)
+    /// Converts a fault. The service's main process is its culprit, unless a client causes it.
+    pub(super) fn suspect(&self, fault: Fault) -> Suspect {
+        let Fault { mut condition, .. } = fault;
+        let (rule, summary) = (condition.rule.clone(), Text::default());
+        let mut suspect = Suspect::for_service(rule, self.service, fault.harm, fault.strength, summary);
+        if !fault.is_caused_by_client {
+            condition.culprit = suspect.condition.culprit;
         }
+        suspect.condition = condition;
+        suspect
     }
 
-    /// Calls `sample` up to `count` times, spread over the observation. Slow replies reduce the count.
-    pub(super) fn repeat(&self, count: u32, mut sample: impl FnMut() -> Result<()>) -> Result<()> {
-        let start = Instant::now();
-        for index in (0..count).take_while(|index| *index < 2 || start.elapsed() < self.time) {
-            std::thread::sleep((self.time * index / (count - 1)).saturating_sub(start.elapsed()));
-            sample()?;
-        }
-        Ok(())
+    pub(super) fn gate(&self) -> Arc<dyn Gate> {
+        Arc::new(Permits {
+            investigation: self.investigation.clone(),
+            peer: self.service.name().to_owned(),
+            deadline: self.deadline,
+        })
+    }
+
+    /// Calls `lookup` with a resolver for the server's clients.
+    pub(super) fn resolve<T>(&self, lookup: impl FnOnce(&Resolver<'_, '_>) -> T) -> T {
+        lookup(&Resolver::new(&self.scene.finder(), self.service, self.local.pid))
+    }
+
+    pub(super) fn origin(&self, client: &ClientAddress) -> Origin {
+        self.resolve(|resolver| resolver.origin(client))
+    }
+
+    /// Returns the origins of connections with their counts, the commonest first.
+    pub(super) fn origins(&self, clients: &[ClientAddress]) -> Vec<(Origin, usize)> {
+        self.resolve(|resolver| verdict::count_origins(clients.iter().map(|client| resolver.origin(client))))
+    }
+
+    /// Returns the origins of the connections that the kernel lists for the server.
+    pub(super) fn holders(&self) -> Vec<(Origin, usize)> {
+        self.resolve(|resolver| {
+            verdict::count_origins(resolver.connected().iter().map(|client| resolver.origin(client)))
+        })
     }
 
     /// Returns a result that the other checks can do without, or reports the gap.
-    pub(super) fn optional<T: Default>(&self, subject: &str, result: Result<T>) -> T {
+    pub(super) fn optional<T: Default>(&self, subject: &'static str, result: Result<T>) -> T {
         result.unwrap_or_else(|error| {
-            self.investigation
-                .gap(Coverage::partial(AREA, self.cannot_read(subject, &error)));
+            self.investigation.gap(self.coverage(&Gap::from_error(subject, &error)));
             T::default()
         })
     }
 
-    fn cannot_read(&self, subject: &str, error: &DatabaseError) -> Text {
-        text!(
-            "Cannot read the {} of {}: {}",
-            subject,
-            self.service.name(),
-            error.quoted()
-        )
+    pub(super) fn coverage(&self, gap: &Gap) -> Coverage {
+        Coverage::partial(AREA, gap.sentence(self.service.name()))
     }
 
     /// Reports that the activity is unknown. `command` shows it to a user who has a login.
@@ -94,8 +140,11 @@ impl Server<'_> {
             _ => format!("log in and run {command}"),
         };
         // Many healthy servers want a password, and their callers' errors and waits are still seen.
-        self.investigation
-            .gap(Coverage::partial(AREA, self.cannot_read("activity", error)).with_remedy(remedy));
+        let mut gap = Gap::from_error("activity", error);
+        if *error == DatabaseError::PasswordRequired {
+            gap.reason += ", which qd why never sends";
+        }
+        self.investigation.gap(self.coverage(&gap).with_remedy(remedy));
     }
 
     /// Reports the suspects, and one step. `ruled_out` is the step of a complete observation without any.
@@ -124,21 +173,13 @@ impl Server<'_> {
     }
 
     /// Returns the suspect for used-up connection slots. Without `holders`, the kernel's sockets name them.
-    pub(super) fn connection_limit(&self, limit: Text, mut holders: Vec<Client>) -> Suspect {
-        if holders.is_empty() {
-            holders = clients::connected(self);
-        }
-        let summary = text!("{subject} has too many connections ({})", limit);
-        let mut suspect = self.failure(Rule::DbConnectionLimit, Strength::Confirmed, summary);
-        if let Some((origin, count)) = clients::commonest(self, &holders) {
-            suspect = suspect.with_reason(text!("{} holds {} of them", &origin.name, count));
-            if count * 2 > holders.len() {
-                suspect = origin.blame(suspect);
-            }
-        }
-        suspect.with_advice(text!(
-            "Next: find the connection leak or shrink the clients' pools, or else raise the limit."
-        ))
+    pub(super) fn connection_limit(&self, limit: Text, holders: &[ClientAddress]) -> Suspect {
+        let holders = if holders.is_empty() {
+            self.holders()
+        } else {
+            self.origins(holders)
+        };
+        self.suspect(verdict::connection_limit(limit, &holders))
     }
 }
 
@@ -149,8 +190,7 @@ pub(super) fn headlines(judge: impl FnOnce(&Server<'_>) -> Vec<Suspect>) -> Vec<
         investigation: &Investigation::default(),
         scene: &Scene::default(),
         service: &Service::default(),
-        pid: 0,
-        uid: None,
+        local: LocalServer::default(),
         time: Duration::ZERO,
         deadline: Instant::now() + Duration::from_secs(600),
     });

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use qd_catalog::{Catalog, Marker};
 use qd_core::HumanDuration;
+use qd_database::{
+    model::ClientAddress,
+    row::{duration, quoted},
+};
 use qd_diagnosis::{Coverage, EntityKind, Rule, Text, list, text};
 use qd_redis_rules::{
     Fields, MAX_TASK_SECONDS, MIN_BACKLOG, Observation, POLLS, PUSHES, Stall, StreamGroup, WAITS, has_word,
@@ -11,11 +15,7 @@ use qd_redis_rules::{
 
 use super::queues::{List, Queues};
 use crate::{
-    databases::{
-        clients::Client,
-        row::{duration, quoted},
-        server::Server,
-    },
+    databases::server::Server,
     scene::Service,
     suspect::{Strength, Suspect},
 };
@@ -215,12 +215,12 @@ impl Backlogs<'_> {
         let workers = match reader {
             _ if !dead.is_empty() => text!("{} is not running", dead),
             Some(reader) => {
-                let client = Client {
+                let client = ClientAddress {
                     address: reader.fields.text("addr").to_owned(),
                     descriptor: reader.fields.text("fd").parse().ok(),
-                    ..Client::default()
+                    ..ClientAddress::default()
                 };
-                let name = client.origin(self.server).name;
+                let name = self.server.origin(&client).name;
                 let idle = reader.fields.number("idle").unwrap_or_default();
                 match reader.fields.number("db").unwrap_or_default() {
                     _ if reader.is_stuck() => text!("{} has taken nothing for {}", name, duration(idle as f64)),

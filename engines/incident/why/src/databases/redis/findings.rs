@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use qd_core::Bytes;
+use qd_database::{
+    DatabaseError,
+    model::{ClientAddress, Origin},
+    row::{duration, quoted},
+    verdict::refusal_note,
+};
 use qd_diagnosis::{Rule, Text, text};
 use qd_redis_rules::{Fault, Fields, MemoryState, MemoryUsage, Observation, PauseEvidence, SaveStep};
 
 use crate::{
-    databases::{
-        clients::{self, Client, Origin},
-        connection::DatabaseError,
-        row::{duration, quoted},
-        server::Server,
-    },
+    databases::server::Server,
     suspect::{
         Harm,
         Strength::{self, Confirmed, Likely, Possible},
@@ -23,12 +24,12 @@ use crate::{
 /// A client that has been idle for longer did not send its last command during the observation.
 const MAX_IDLE_SECONDS: u64 = 5;
 
-fn client(fields: &Fields) -> Client {
-    Client {
+fn client(fields: &Fields) -> ClientAddress {
+    ClientAddress {
         address: fields.text("addr").to_owned(),
         label: fields.text("name").to_owned(),
         descriptor: fields.text("fd").parse().ok(),
-        ..Client::default()
+        ..ClientAddress::default()
     }
 }
 
@@ -61,7 +62,7 @@ pub(super) fn refusal(server: &Server<'_>, error: &DatabaseError) -> Option<Susp
                     Confirmed,
                     text!("{subject} is busy running a Lua script, and refuses all other commands (BUSY)"),
                 )
-                .with_note(error.note())
+                .with_note(refusal_note(error))
                 .with_advice(text!(
                     "Next: run SCRIPT KILL, which stops a script that has not written yet."
                 )),
@@ -69,8 +70,8 @@ pub(super) fn refusal(server: &Server<'_>, error: &DatabaseError) -> Option<Susp
     } else if error.to_string().contains("max number of clients") {
         Some(
             server
-                .connection_limit(text!("maxclients"), Vec::new())
-                .with_note(error.note()),
+                .connection_limit(text!("maxclients"), &[])
+                .with_note(refusal_note(error)),
         )
     } else {
         matches!(error, DatabaseError::TimedOut).then(|| {
@@ -126,9 +127,9 @@ impl RedisFindings<'_> {
                     .with_advice(text!("Next: run INFO replication."))
             }
             Fault::ManyClients { limit, rejected, .. } if rejected > 0 => {
-                let holders = seen.client_lists.last().into_iter().flatten().map(client).collect();
+                let holders = Vec::from_iter(seen.client_lists.last().into_iter().flatten().map(client));
                 server
-                    .connection_limit(text!("maxclients is {}", limit), holders)
+                    .connection_limit(text!("maxclients is {}", limit), &holders)
                     .with_note(text!("rejected_connections rose by {}.", rejected))
             }
             Fault::CostlyCommand { cost, is_saturating } => {
@@ -174,15 +175,15 @@ impl RedisFindings<'_> {
                     .with_advice(text!("Next: {}.", errors.kind.remedy))
             }
             Fault::Monitored(monitor) => {
-                let origin = client(monitor).origin(server);
+                let origin = server.origin(&client(monitor));
                 let summary = text!("{subject} copies every command to {}, which runs MONITOR", &origin.name);
                 let advice = text!(
                     "Next: stop that client, or run CLIENT KILL ID {}.",
                     quoted(monitor.text("id"))
                 );
-                origin
-                    .blame(server.delay(Rule::DbMonitor, Possible, summary))
-                    .with_advice(advice)
+                let mut suspect = server.delay(Rule::DbMonitor, Possible, summary);
+                suspect.condition.culprit = origin.process;
+                suspect.with_advice(advice)
             }
             Fault::SlowDisk { .. } if seen.increase("aof_delayed_fsync") > 0 => {
                 let summary = text!("{subject} waits over 2 s for the fsync of its append-only file");
@@ -269,7 +270,7 @@ impl RedisFindings<'_> {
                 text!(
                     "{subject} holds {} for {}, which reads too slowly",
                     Bytes(bytes),
-                    client(reader).origin(self.server).name
+                    self.server.origin(&client(reader)).name
                 ),
                 text!(
                     "Next: stop that client, or run CLIENT KILL ID {}.",
@@ -325,10 +326,10 @@ impl RedisFindings<'_> {
             .seen
             .recent_slow_log()
             .filter(|entry| entry.command.eq_ignore_ascii_case(command) && !entry.client.ends_with(":0"));
-        let mut senders = Vec::from_iter(logged.map(|entry| Client {
+        let mut senders = Vec::from_iter(logged.map(|entry| ClientAddress {
             address: entry.client.clone(),
             label: entry.client_name.clone(),
-            ..Client::default()
+            ..ClientAddress::default()
         }));
         if senders.is_empty() {
             let is_sender = |listed: &&Fields| {
@@ -337,7 +338,11 @@ impl RedisFindings<'_> {
             };
             senders.extend(self.seen.client_lists.iter().flatten().filter(is_sender).map(client));
         }
-        clients::commonest(self.server, &senders).map(|(origin, _)| origin)
+        self.server
+            .origins(&senders)
+            .into_iter()
+            .next()
+            .map(|(origin, _)| origin)
     }
 
     fn slow_command(&self, name: &str, each: Duration, strength: Strength) -> Suspect {
@@ -358,7 +363,7 @@ impl RedisFindings<'_> {
         );
         let mut suspect = self.server.delay(Rule::DbSlowCommand, strength, summary);
         if let Some(origin) = origin {
-            suspect = origin.blame(suspect);
+            suspect.condition.culprit = origin.process;
         }
         let advice = if command == "KEYS" {
             "make that client use SCAN instead"

@@ -6,11 +6,12 @@ mod queues;
 
 use std::time::{Duration, Instant};
 
+use qd_database::{DatabaseError, Result, reader::repeat};
 use qd_redis_rules::{Fault, Fields, Observation, SlowEntry};
 
 use self::queues::Queues;
 use super::{
-    connection::{Connection, DatabaseError, Identity, MAX_VALUES, Result, lossy},
+    connection::{Connection, MAX_VALUES, lossy},
     server::Server,
 };
 
@@ -139,7 +140,7 @@ fn count_own_error<T>(counts: &mut Fields, result: Result<T>) -> Result<T> {
 }
 
 fn observe(server: &Server<'_>, seen: &mut Observation, queues: &mut Queues) -> Result<()> {
-    let connection = &mut Connection::open(server, Identity::Caller)?;
+    let connection = &mut Connection::open(server)?;
     seen.info = info(connection)?;
     let start = Instant::now();
     let client_count = seen.info.number("connected_clients");
@@ -162,7 +163,7 @@ fn observe(server: &Server<'_>, seen: &mut Observation, queues: &mut Queues) -> 
             }
         }
     }
-    server.repeat(SAMPLES, || {
+    repeat(SAMPLES, server.time, || {
         if count_own_error(&mut seen.own_counts, queues.sample(connection)).is_err() {
             queues.lists.clear();
         }

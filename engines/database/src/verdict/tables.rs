@@ -1,13 +1,13 @@
 //! Tests whether a slow statement reads a whole table, from the statistics and the catalog.
 
-use qd_diagnosis::{Rule, list, text};
+use qd_diagnosis::{Rule, Strength, list, text};
 
-use super::{
-    row::{Row, quoted},
-    server::Server,
+use super::Fault;
+use crate::{
+    reader::Table,
+    row::quoted,
     statement::{Dialect, Statement, is_word, tokens},
 };
-use crate::suspect::{Strength, Suspect};
 
 /// A smaller table is read in a few milliseconds.
 pub(super) const MIN_ROWS: f64 = 20_000.0;
@@ -20,15 +20,6 @@ const CLAUSES: [&str; 8] = ["where", "on", "order", "group", "select", "join", "
 
 /// More rows than this are not read by our own statements, each of which reads at most a few hundred.
 const MIN_SCAN_PROGRESS: f64 = 2000.0;
-
-/// A table of the slow statement's database.
-#[derive(Debug)]
-pub(super) struct Table {
-    /// Has `name` and `live`, and one line for each of `fields` and the first keys of `indexed` and `invalid` indexes.
-    pub(super) catalog: Row,
-    /// The rows that sequential scans read during the observation. MySQL counts them only for the whole server.
-    pub(super) scanned: f64,
-}
 
 impl Table {
     pub(super) fn is_used_by(&self, statement: &Statement) -> bool {
@@ -74,7 +65,7 @@ impl Table {
         })
     }
 
-    fn scan(&self, server: &Server<'_>, statement: &Statement, dialect: Dialect) -> Option<Suspect> {
+    fn scan(&self, statement: &Statement, dialect: Dialect) -> Option<Fault> {
         let (name, rows, tokens) = (
             self.catalog.quoted("name"),
             self.catalog.number("live"),
@@ -127,14 +118,13 @@ impl Table {
             )
         };
         Some(
-            server
-                .delay(
-                    Rule::DbTableScan,
-                    strength,
-                    text!("{subject} scans the whole table {}{}", name, detail),
-                )
-                .with_note(note)
-                .with_advice(text!("Next: run EXPLAIN on that statement, and {}.", advice)),
+            Fault::delay(
+                Rule::DbTableScan,
+                strength,
+                text!("{subject} scans the whole table {}{}", name, detail),
+            )
+            .with_note(note)
+            .with_advice(text!("Next: run EXPLAIN on that statement, and {}.", advice)),
         )
     }
 }
@@ -171,21 +161,21 @@ fn expression(tokens: &[String]) -> String {
     text
 }
 
-/// Returns the suspect for the largest table that the statement scans.
-pub(super) fn scan(server: &Server<'_>, tables: &[Table], statement: &Statement, dialect: Dialect) -> Option<Suspect> {
+/// Returns the fault for the largest table that the statement scans.
+pub(super) fn scan(tables: &[Table], statement: &Statement, dialect: Dialect) -> Option<Fault> {
     let large = tables
         .iter()
         .filter(|it| it.catalog.number("live") >= MIN_ROWS && it.is_used_by(statement));
-    let scans = large.filter_map(|it| Some((it.scan(server, statement, dialect)?, it.catalog.number("live") as u64)));
+    let scans = large.filter_map(|it| Some((it.scan(statement, dialect)?, it.catalog.number("live") as u64)));
     scans
-        .max_by_key(|(suspect, rows)| (suspect.claim.strength, *rows))
-        .map(|(suspect, _)| suspect)
+        .max_by_key(|(fault, rows)| (fault.strength, *rows))
+        .map(|(fault, _)| fault)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::databases::server::headlines;
+    use crate::{row::Row, verdict::tests::headlines};
 
     #[test]
     fn a_scan_that_outlasts_the_observation_is_inferred_from_its_progress() {
@@ -193,7 +183,7 @@ mod tests {
         for (scanned, expected) in [(600.0, 0), (9000.0, 1)] {
             let catalog = Row::parse("name=users|live=90000|fields=id\ncity|indexed=id", '|');
             let tables = [Table { catalog, scanned }];
-            let found = headlines(|server| Vec::from_iter(scan(server, &tables, &statement, Dialect::Mysql)));
+            let found = headlines(scan(&tables, &statement, Dialect::Mysql));
             assert_eq!(
                 found,
                 ["Likely Delay: db scans the whole table users, which has no index on city"][..expected]
@@ -251,7 +241,7 @@ mod tests {
                 }],
                 Dialect::Postgres,
             );
-            let found = headlines(|it| Vec::from_iter(scan(it, &tables, &Statement::new(sql, dialect), dialect)));
+            let found = headlines(scan(&tables, &Statement::new(sql, dialect), dialect));
             assert_eq!(
                 found,
                 Vec::from_iter(detail.map(|it| format!("Confirmed Delay: db scans the whole table users{it}")))

@@ -1,56 +1,39 @@
 //! Follows a queue for a lock to the session at its head.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
-use qd_diagnosis::{Rule, Text, list, text};
+use qd_diagnosis::{Rule, Strength, Text, list, text};
 
 use super::{
+    Fault, Health,
+    connections::origin_of,
+    sessions::{EVIDENCE_CHARS, MIN_QUEUE},
+};
+use crate::{
+    model::{ADVISORY_LOCK, GLOBAL_LOCK, Session},
+    reader::Samples,
     row::{duration, quoted},
-    server::Server,
-    sessions::{EVIDENCE_CHARS, MIN_QUEUE, Session},
     statement::Dialect,
 };
-use crate::suspect::{Strength, Suspect};
 
 const MIN_WAIT_SECONDS: f64 = 0.25;
-const ADVISORY: &str = "an advisory lock";
-pub(super) const ROW: &str = "a row lock";
-const GLOBAL: &str = "the global read lock (FLUSH TABLES WITH READ LOCK)";
-
-/// Returns the lock that a PostgreSQL wait event or a MySQL thread state stands for.
-pub(super) fn kind(wait: &str) -> Option<&'static str> {
-    Some(match wait {
-        "Lock:transactionid" | "Lock:tuple" | "LOCK WAIT" => ROW,
-        "Lock:relation" | "Waiting for table level lock" => "a table lock",
-        "Lock:advisory" | "User lock" => ADVISORY,
-        "Waiting for global read lock" | "Waiting for backup lock" | "Waiting for commit lock" => GLOBAL,
-        "Waiting for table flush" => "a table flush lock",
-        _ if wait.ends_with("metadata lock") => "a metadata lock",
-        _ if wait.starts_with("Lock:") => "a lock",
-        _ => return None,
-    })
-}
 
 /// Returns the ID of the oldest blocker that does not itself wait. A deadlock has none.
 fn root_blocker(sessions: &[Session], waiter: &Session) -> Option<u64> {
-    let waiting = BTreeMap::from_iter(
-        sessions
-            .iter()
-            .filter(|it| it.lock.is_some())
-            .map(|it| (it.id, &it.blockers)),
-    );
-    let (mut queue, mut seen, mut roots) = (VecDeque::from([waiter.id]), BTreeSet::new(), Vec::new());
+    let by_id = HashMap::<_, _>::from_iter(sessions.iter().map(|session| (session.id, session)));
+    let mut queue = VecDeque::from([waiter.id]);
+    let mut seen = HashSet::new();
+    let mut roots = Vec::new();
     while let Some(id) = queue.pop_front() {
-        match waiting.get(&id) {
-            Some(blockers) => queue.extend(blockers.iter().filter(|it| seen.insert(**it))),
+        match by_id.get(&id).filter(|session| session.lock().is_some()) {
+            Some(waiting) => queue.extend(waiting.blockers.iter().filter(|blocker| seen.insert(**blocker))),
             None => roots.push(id),
         }
     }
     let age = |id: &u64| {
-        sessions
-            .iter()
-            .find(|it| it.id == *id)
-            .map(|it| it.transaction_seconds.unwrap_or(it.seconds) as u64)
+        by_id
+            .get(id)
+            .map(|session| session.transaction_seconds.unwrap_or(session.seconds) as u64)
     };
     roots.into_iter().max_by_key(|id| (*id == 0, age(id)))
 }
@@ -59,13 +42,18 @@ fn root_blocker(sessions: &[Session], waiter: &Session) -> Option<u64> {
 fn candidates<'a>(sessions: &'a [Session], waiter: &Session) -> Vec<&'a Session> {
     // MySQL counts whole seconds.
     let min_age = (waiter.seconds - 1.0).max(waiter.seconds / 2.0);
-    let is_older = |it: &&Session| it.transaction_seconds.unwrap_or(0.0).max(it.seconds) >= min_age;
-    let mut older = Vec::from_iter(sessions.iter().filter(|it| it.lock.is_none()).filter(is_older));
-    let is_busy = |it: &&Session| it.is_active || it.transaction_seconds.is_some();
-    if waiter.lock == Some(GLOBAL) {
+    let is_older = |session: &&Session| session.transaction_seconds.unwrap_or(0.0).max(session.seconds) >= min_age;
+    let mut older = Vec::from_iter(
+        sessions
+            .iter()
+            .filter(|session| session.lock().is_none())
+            .filter(is_older),
+    );
+    let is_busy = |session: &&Session| session.is_active || session.transaction_seconds.is_some();
+    if waiter.lock() == Some(GLOBAL_LOCK) {
         // Its holder needs no transaction. The idle sessions of the waiter's user are that client's pool.
-        if older.iter().any(|it| it.user != waiter.user) {
-            older.retain(|it| it.user != waiter.user || is_busy(it));
+        if older.iter().any(|session| session.user != waiter.user) {
+            older.retain(|session| session.user != waiter.user || is_busy(session));
         }
     } else if older.iter().any(is_busy) {
         older.retain(is_busy);
@@ -73,8 +61,8 @@ fn candidates<'a>(sessions: &'a [Session], waiter: &Session) -> Vec<&'a Session>
     older
 }
 
-pub(super) fn is_waiting(session: &Session) -> bool {
-    session.lock.is_some() && session.seconds >= MIN_WAIT_SECONDS
+fn is_waiting(session: &Session) -> bool {
+    session.lock().is_some() && session.seconds >= MIN_WAIT_SECONDS
 }
 
 fn state(session: &Session) -> Text {
@@ -87,46 +75,74 @@ fn state(session: &Session) -> Text {
     }
 }
 
-/// Returns the suspect for the worst queue. `prepared` names the oldest prepared transaction.
-pub(super) fn judge(
-    server: &Server<'_>,
-    samples: &[Vec<Session>],
-    dialect: Dialect,
-    prepared: &str,
-) -> Option<Suspect> {
-    // Standby workers wait for a leader's advisory lock for ever, and online index builds for older transactions.
-    let is_routine = |it: &Session| it.lock == Some(ADVISORY) || it.wait == "Lock:virtualxid";
-    let queues = samples.iter().filter(|all| all.iter().any(is_waiting));
-    let sightings = Some(queues.clone().count()).filter(|it| *it >= 2)?;
-    let waiters = queues.flat_map(|all| all.iter().filter(|it| is_waiting(it)).map(move |it| (all, it)));
-    let (sessions, waiter) =
-        waiters.max_by_key(|(_, it)| (!is_routine(it), !it.blockers.is_empty(), (it.seconds * 1e3) as u64))?;
-    let count = sessions.iter().filter(|it| it.lock == waiter.lock).count();
+/// Standby workers wait for a leader's advisory lock for ever, and online index builds for older transactions.
+fn is_routine(session: &Session) -> bool {
+    session.lock() == Some(ADVISORY_LOCK) || session.wait == "Lock:virtualxid"
+}
+
+/// Returns the fault for the worst queue. `prepared` names the oldest prepared transaction.
+pub(super) fn judge(samples: Samples<'_>, dialect: Dialect, prepared: &str) -> Option<Fault> {
+    let sightings = samples
+        .iter()
+        .filter(|sessions| sessions.iter().any(is_waiting))
+        .count();
+    if sightings < 2 {
+        return None;
+    }
+    let waiters = samples.current().iter().flat_map(|sessions| {
+        let waiters = sessions.iter().filter(|session| is_waiting(session));
+        waiters.map(move |waiter| (sessions, waiter))
+    });
+    let (sessions, waiter) = waiters.max_by_key(|(_, waiter)| {
+        (
+            !is_routine(waiter),
+            !waiter.blockers.is_empty(),
+            (waiter.seconds * 1e3) as u64,
+        )
+    })?;
+    let is_brief = sightings * 2 < samples.all.len();
+    name_holder(queue(sessions, waiter, is_brief)?, sessions, waiter, dialect, prepared)
+}
+
+/// Describes the queue of one waiter. `is_brief` means that most samples had none.
+fn queue(sessions: &[Session], waiter: &Session, is_brief: bool) -> Option<Fault> {
+    let count = sessions
+        .iter()
+        .filter(|session| session.lock() == waiter.lock())
+        .count();
     let queue = if count == 1 {
         text!("a query waits")
     } else {
         text!("{} queries wait", count)
     };
-    // The age is that of the statement, which may have worked for most of it.
-    let is_brief = sightings * 2 < samples.len();
-    let harm_seconds = if is_brief || is_routine(waiter) && count < MIN_QUEUE {
-        0.0
-    } else {
-        waiter.seconds
+    let headline = match sessions.iter().filter(|session| session.lock().is_some()).count() {
+        1 => text!("1 session waits for a lock"),
+        waiting => text!("{} sessions wait for a lock", waiting),
     };
-    let mut suspect = server
-        .stall(
-            Rule::DbLock,
-            Strength::Likely,
-            harm_seconds,
-            text!("{} in {subject} for {}", queue, waiter.lock?),
-        )
-        .with_note(text!(
-            "Session {} still waits after {}: {}.",
-            waiter.id,
-            duration(waiter.seconds),
-            waiter.statement.display(EVIDENCE_CHARS)
-        ));
+    let is_harmless = is_routine(waiter) && count < MIN_QUEUE;
+    // The age is that of the statement, which may have worked for most of it.
+    let harm_seconds = if is_brief || is_harmless { 0.0 } else { waiter.seconds };
+    let summary = text!("{} in {subject} for {}", queue, waiter.lock()?);
+    let mut fault = Fault::stall(Rule::DbLock, Strength::Likely, harm_seconds, summary, headline);
+    if is_harmless {
+        fault.health = Health::Healthy;
+    }
+    Some(fault.with_note(text!(
+        "Session {} still waits after {}: {}.",
+        waiter.id,
+        duration(waiter.seconds),
+        waiter.statement.display(EVIDENCE_CHARS)
+    )))
+}
+
+/// Adds the session that holds the lock, if that is known or can be inferred.
+fn name_holder(
+    mut fault: Fault,
+    sessions: &[Session],
+    waiter: &Session,
+    dialect: Dialect,
+    prepared: &str,
+) -> Option<Fault> {
     let (listing, recovery) = match dialect {
         Dialect::Postgres => (
             "SELECT pid, pg_blocking_pids(pid), state FROM pg_stat_activity",
@@ -136,14 +152,14 @@ pub(super) fn judge(
     };
     let root = root_blocker(sessions, waiter);
     if root == Some(0) {
-        suspect.claim.strength = Strength::Confirmed;
+        fault.strength = Strength::Confirmed;
         let name = if prepared.is_empty() {
             Text::default()
         } else {
             text!(" (the oldest is {})", quoted(prepared))
         };
         return Some(
-            suspect
+            fault
                 .with_reason(text!("a prepared transaction holds it{}", name))
                 .with_advice(text!(
                     "Next: run {}, and commit or roll it back as its coordinator decided.",
@@ -151,9 +167,9 @@ pub(super) fn judge(
                 )),
         );
     }
-    suspect = suspect.with_advice(text!("Next: run {} to confirm which session holds it.", listing));
+    fault = fault.with_advice(text!("Next: run {} to confirm which session holds it.", listing));
     let holders = match root {
-        Some(id) => Vec::from_iter(sessions.iter().find(|it| it.id == id)),
+        Some(id) => Vec::from_iter(sessions.iter().find(|session| session.id == id)),
         None if waiter.blockers.is_empty() => candidates(sessions, waiter),
         None => Vec::new(),
     };
@@ -161,22 +177,21 @@ pub(super) fn judge(
         if !holders.is_empty() {
             let names = holders
                 .iter()
-                .map(|it| format!("{} ({})", it.id, quoted(&it.client.label)));
-            suspect = suspect.with_note(text!("These sessions are old enough to hold it: {}.", list(names)));
+                .map(|holder| format!("{} ({})", holder.id, quoted(&holder.client.label)));
+            fault = fault.with_note(text!("These sessions are old enough to hold it: {}.", list(names)));
         }
-        return Some(suspect.with_reason(waiter.statement.display(50)));
+        return Some(fault.with_reason(waiter.statement.display(50)));
     };
-    // The holder is itself a victim, and the standby has its own suspect.
+    // The holder is itself a victim, and the standby has its own fault.
     if holder.waits_for_standby() {
         return None;
     }
-    let (origin, age) = (
-        holder.client.origin(server),
-        duration(holder.transaction_seconds.unwrap_or(holder.seconds)),
-    );
-    suspect = origin.blame(suspect);
+    let origin = origin_of(holder);
+    let age = duration(holder.transaction_seconds.unwrap_or(holder.seconds));
+    fault = fault.caused_by(&origin);
+    fault.session = Some(holder.id);
     if !holder.statement.is_empty() {
-        suspect = suspect.with_note(text!(
+        fault = fault.with_note(text!(
             "The latest statement of session {} is {}.",
             holder.id,
             holder.statement.display(EVIDENCE_CHARS)
@@ -184,8 +199,8 @@ pub(super) fn judge(
     }
     if root.is_none() {
         return Some(
-            suspect
-                .with_reason(text!("{} probably holds it, {}", origin.name, state(holder)))
+            fault
+                .with_reason(text!("{} probably holds it, {}", &origin.name, state(holder)))
                 .with_note(text!(
                     "Inferred from its state and age: session {} has been so for at least {}.",
                     holder.id,
@@ -193,14 +208,14 @@ pub(super) fn judge(
                 )),
         );
     }
-    suspect.claim.strength = Strength::Confirmed;
+    fault.strength = Strength::Confirmed;
     let command = match dialect {
         Dialect::Postgres => text!("SELECT pg_terminate_backend({})", holder.id),
         _ => text!("KILL {}", holder.id),
     };
     Some(
-        suspect
-            .with_reason(text!("{} holds it, {} ({})", origin.name, state(holder), age))
+        fault
+            .with_reason(text!("{} holds it, {} ({})", &origin.name, state(holder), age))
             .with_note(text!(
                 "The server names session {} of user {} as the blocker.",
                 holder.id,
@@ -216,12 +231,12 @@ pub(super) fn judge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::databases::{server::headlines, sessions::recorded};
+    use crate::verdict::tests::{headlines, recorded};
 
     const HOLDER: &str = "id=1|login=batch|address=192.0.2.7:4000|seconds=80|transaction_seconds=90";
 
     fn judged(rows: &[&str]) -> String {
-        headlines(|it| Vec::from_iter(judge(it, &recorded(Dialect::Postgres, rows), Dialect::Postgres, "tx1"))).concat()
+        headlines(judge(recorded(rows).window(), Dialect::Postgres, "tx1")).concat()
     }
 
     #[test]
