@@ -23,6 +23,25 @@ struct Idle {
     since: Duration,
     was_examined: bool,
     wait: Option<Wait>,
+    /// The activity in the title that the last sample had.
+    sampled_activity: Option<String>,
+}
+
+impl Idle {
+    /// Takes the activity in a sample's title. Returns whether it is new, and differs from what was examined.
+    ///
+    /// A sample counts whole milliseconds of CPU time, so it may not show that a session has sent one brief statement.
+    fn has_moved_on(&mut self, sampled: Option<&str>) -> bool {
+        if self.sampled_activity.as_deref() == sampled {
+            return false;
+        }
+        self.sampled_activity = sampled.map(str::to_owned);
+        match &self.wait {
+            Some(Wait::Session(examined)) => sampled != Some(examined),
+            Some(_) => sampled.is_some(),
+            None => false,
+        }
+    }
 }
 
 enum Wait {
@@ -47,11 +66,12 @@ impl IdleProcesses {
             let used = process
                 .cpu_time
                 .abs_diff(std::mem::replace(&mut idle.cpu_time, process.cpu_time));
+            let has_moved_on = is_session && idle.has_moved_on(title.and_then(|title| activity(title)));
             let still_waits = || {
                 matches!(&idle.wait, Some(Wait::Session(old)) if old.ends_with("waiting") && used < TIMER_TIME
                     && activity(&ProcessDir::new(pid).text("cmdline")) == Some(old))
             };
-            if idle.since.is_zero() || !used.is_zero() && !still_waits() {
+            if idle.since.is_zero() || has_moved_on || !used.is_zero() && !still_waits() {
                 (idle.since, idle.wait) = (now, None);
             }
             let duration = now.saturating_sub(idle.since);
@@ -110,7 +130,22 @@ fn full_pipe(input: &Input, process: &Process) -> Option<Wait> {
 
 #[cfg(test)]
 mod tests {
-    use super::activity;
+    use super::{Idle, Wait, activity};
+
+    #[test]
+    fn a_session_that_began_to_wait_without_visible_cpu_time_is_examined_again() {
+        let mut idle = Idle {
+            wait: Some(Wait::Other),
+            ..Idle::default()
+        };
+        assert!(!idle.has_moved_on(None));
+        assert!(idle.has_moved_on(Some("SELECT waiting")));
+
+        // A sample's title lags behind the one that was examined.
+        idle.wait = Some(Wait::Session("UPDATE waiting".to_owned()));
+        assert!(!idle.has_moved_on(Some("SELECT waiting")));
+        assert!(!idle.has_moved_on(Some("UPDATE waiting")));
+    }
 
     #[test]
     fn only_busy_sessions_have_an_activity() {
