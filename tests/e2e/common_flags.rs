@@ -111,6 +111,10 @@ const EXCEPTIONS: &[(&str, &str)] = &[
          kv move-leader, kv lease timetolive, kv lease grant, kv lease revoke, kv snapshot status",
     ),
     (NO_TIME, "kv usage, kv alarm list, kv member list, kv lease list"),
+    // A database's views describe the present, and its check and its changes have one result.
+    (NO_TIME, "db, db sessions, db statements, db replication, db tables"),
+    (NO_ROWS, "db check, db deadlock"),
+    (ALL, "db cancel, db terminate"),
     // They print one answer about a time range.
     ("--filter", "why, fleet why"),
 ];

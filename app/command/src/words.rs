@@ -3,7 +3,7 @@
 /// Verbs and flags that end or remove something, or that skip a confirmation.
 const DESTRUCTIVE: &str = "kill delete del rm remove prune purge stop shutdown destroy reset restart reboot revert \
     revoke restore close quit clear unsafe drain compact compaction reclaim expire failover replicaof isolate disarm \
-    override force yes";
+    override force yes cancel terminate";
 /// The other verbs that change something or start a program.
 const CHANGING: &str = "run exec shell start pause unpause resume put set cas txn import add move promote transfer \
     split merge defrag grant serve bench node persist save rewrite create autostart setmem setvcpus snapshot api jail \

@@ -40,8 +40,7 @@ LOG = """\
 """
 FILLER = "".join(f"2027-01-04T10:01:00Z INFO order {number} was paid\n" for number in range(5000))
 TOOLS = ["why", "findings", "services", "processes", "changes", "compare", "log_list", "log_errors", "log_patterns", "log_query",
-         "store_status",
-         "cluster_problems"]
+         "store_status", "database", "cluster_problems"]
 # It is on our bridge, and unused. web1 would not do: qd sees its processes, and takes it for a container of this machine.
 OTHER_ADDRESS = "10.77.9.9"
 MAX_BYTES = 6 << 10
@@ -170,7 +169,9 @@ async def check_passive():
             status = await call(client, "store_status", store=name)
             checks.check(f"the store {name} answers", rows(status), status)
         checks.check("an address is no store", "unknown store" in await call(client, "store_status", store="127.0.0.1:6379"))
-        checks.check("nor is it a context", "unknown context" in await call(client, "cluster_problems", context="https://127.0.0.1"))
+        checks.check("nor is it a database", "a URL is unsupported" in await call(client, "database", view="check", server="mysql://127.0.0.1"))
+        checks.check("a missing database is an error", "not found" in await call(client, "database", view="sessions", server="shop"))
+        checks.check("an address is no context", "unknown context" in await call(client, "cluster_problems", context="https://127.0.0.1"))
 
         passive = await call(client, "why", target="http://127.0.0.1/passive")
         checks.check("why says that it is passive", "--send" in passive["remark"] and passive["verdict"] != "no_problem", passive)

@@ -17,7 +17,8 @@ from pathlib import Path
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from real.lib import containerlib
+from real.lib import containerlib, postgreslib
+from real.database import serverlib
 from real.kube import kubelib
 from real.kv import redislib
 from real.lib.containerlib import QD, run, wait_for
@@ -34,7 +35,7 @@ MAPS = {"labels", "annotations", "inputs", "buckets", "statuses", "broken_in"}
 DATA_FIELDS = {"[].metrics.block_scratch"}
 # `qd search --json` is compared with ripgrep's output by the search engine's own tests. `--json` after these commands is
 # that of their default subcommand.
-ELSEWHERE = {"search", "container", "host", "image"}
+ELSEWHERE = {"search", "container", "db", "host", "image"}
 # These print the output of `qd search` or of a subcommand of `qd host`.
 ELSEWHERE |= {"grep", "findings", "map", "ps", "top"}
 # These change a guest, and guests.py compares their whole output.
@@ -392,6 +393,19 @@ def redis() -> None:
     replica.kill()
 
 
+def database() -> None:
+    server = serverlib.Postgres.create(postgreslib.debian_programs(), None)
+    server.sql("select pg_create_physical_replication_slot('standby', true)")
+    with server.connect("shop") as shop, server.connect("report") as report:
+        report.execute("begin; update items set tag = 'a';")
+        shop.send("update items set tag = 'b';")
+        server.wait_until_blocked(shop, 5)
+        for view in ("sessions", "statements", "replication", "tables"):
+            sample(f"db {view}", str(server.port))
+        sample("db check", str(server.port), statuses=(1,))
+    server.daemon.stop()
+
+
 def read_list(file: Path) -> dict[str, set[str]]:
     lines = (line.partition(":") for line in file.read_text().splitlines() if not line.startswith("#"))
     return {group.removeprefix("qd "): set(items.split()) for group, _, items in lines}
@@ -399,7 +413,7 @@ def read_list(file: Path) -> dict[str, set[str]]:
 
 origin = start("python3", "-c", "import http.server as s; s.SimpleHTTPRequestHandler.log_message = print; "
                "s.test(s.SimpleHTTPRequestHandler, bind='127.0.0.1')")
-for part in (session, host, fleet, kv, logs, lambda: traffic(origin.pid), probes, redis, code, containers, pods):
+for part in (session, host, fleet, kv, logs, lambda: traffic(origin.pid), probes, redis, database, code, containers, pods):
     part()
 
 listed = read_list(FIELDS)

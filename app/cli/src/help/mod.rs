@@ -68,6 +68,7 @@ const GROUPS: &[Group] = &[
             ("image", "Pull, list and unpack OCI images"),
             ("kube", "View, diagnose and change a Kubernetes cluster"),
             ("vm", "Run microVMs, and control libvirt and QEMU guests"),
+            ("db", "Show the sessions and locks of PostgreSQL or MySQL"),
             ("kv", "Use Redis, etcd, TiKV or the built-in store"),
             ("proxy", "Run and inspect an HTTP and TCP proxy"),
         ],

@@ -124,6 +124,10 @@ pub(super) const RULES: &[Rule] = &[
     changes("kv redis", "reset-slowlog rewrite-aof save unpause"),
     reads("kv redis config", "get"),
     changes("kv redis config", "rewrite set"),
+    // No rule can tell which literals of a statement are secrets.
+    reads("db", ". sessions").exact_with(&["literals"]),
+    reads("db", "check deadlock replication statements tables"),
+    changes("db", "cancel client terminate"),
 ];
 
 const fn reads(parent: &'static str, names: &'static str) -> Rule {

@@ -28,7 +28,7 @@ pub struct Statements {
 /// The load of one statement.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatementLoad {
-    /// The statement.
+    /// The statement. It is empty for those that the server no longer tells apart, because its table is full.
     pub statement: Statement,
     /// Its database.
     pub database: String,
@@ -84,14 +84,14 @@ pub struct ReplicationLink {
     pub lag_seconds: Option<f64>,
     /// Its lag in bytes, or the log that a slot retains.
     pub lag_bytes: Option<u64>,
-    /// Its last error, without literals.
+    /// The reason for which it does not work, without literals.
     pub error: Option<String>,
 }
 
 /// The tables of a server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// The database that was read. MySQL's tables are read for all databases at once.
+    /// The database that was read. MySQL's tables are read for all databases at once, unless one is chosen.
     pub database: Option<String>,
     /// The databases that can be chosen.
     pub databases: Vec<String>,
@@ -110,15 +110,17 @@ pub struct TableStats {
     pub name: String,
     /// Its size with its indexes.
     pub bytes: Option<u64>,
+    /// Whether it has or awaits an exclusive lock, or MySQL alters it. Its size is then an estimate, or unknown.
+    pub is_locked: bool,
     /// The change of that size since the first reading.
     pub growth_bytes_per_second: Option<f64>,
     /// The estimated number of rows.
     pub live_rows: Option<u64>,
     /// The estimated number of dead rows.
     pub dead_rows: Option<u64>,
-    /// The sequential scans since the statistics were reset.
+    /// The sequential scans since the statistics were reset. MySQL counts the rows that they read.
     pub scans: Option<u64>,
-    /// The index scans since then.
+    /// The index scans since then, in the same unit.
     pub index_scans: Option<u64>,
     /// The time since the last vacuum.
     pub vacuum_age_seconds: Option<f64>,

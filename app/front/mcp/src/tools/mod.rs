@@ -1,6 +1,7 @@
 //! The table of tools. Their descriptions are all that a model knows of qd.
 
 mod cluster;
+mod databases;
 mod host;
 mod logs;
 mod session;
@@ -34,7 +35,7 @@ pub(crate) struct Tool {
     pub(crate) plan: fn(&Arguments, &Settings) -> Result<Plan, Failure>,
 }
 
-const ALL: [&Tool; 13] = [
+const ALL: [&Tool; 14] = [
     &why::WHY,
     &host::FINDINGS,
     &host::SERVICES,
@@ -46,6 +47,7 @@ const ALL: [&Tool; 13] = [
     &logs::PATTERNS,
     &logs::QUERY,
     &stores::STATUS,
+    &databases::DATABASE,
     &cluster::PROBLEMS,
     &session::NOTES,
 ];
@@ -153,6 +155,32 @@ mod tests {
                 let error = command_line(tool, json!({"log": log}), &Settings::default()).unwrap_err();
                 assert!(error.contains("log_list"), "{log}: {error}");
             }
+        }
+    }
+
+    #[test]
+    fn a_database_is_only_read_and_only_on_this_machine() {
+        let call = |arguments| command_line("database", arguments, &Settings::default());
+        assert_eq!(call(json!({"view": "check"})).unwrap(), "db check --json --local --");
+        assert_eq!(
+            call(json!({"view": "tables", "server": "--literals", "database": "shop"})).unwrap(),
+            "db tables --json --local --database=shop -- --literals"
+        );
+        for (arguments, expected) in [
+            (json!({"view": "terminate"}), "invalid `view`"),
+            (
+                json!({"view": "sessions", "server": "postgres://db.test"}),
+                "invalid `server`",
+            ),
+            (json!({"view": "sessions", "literals": true}), "unknown argument"),
+            (
+                json!({"view": "sessions", "database": "shop"}),
+                "`database` is unsupported",
+            ),
+            (json!({"view": "check", "filter": "lock"}), "`filter` is unsupported"),
+        ] {
+            let error = call(arguments).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 

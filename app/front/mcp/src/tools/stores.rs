@@ -16,7 +16,7 @@ use crate::{
 pub(super) const STATUS: Tool = Tool {
     name: "store_status",
     description: "Asks a Redis, Valkey, etcd or TiKV whether it can write, and returns its problems, nodes and memory, \
-        but no keys. Use it when such a store is suspected. Without `store` it lists their names. For SQL databases, use why.",
+        but no keys. Use it when such a store is suspected. Without `store` it lists their names. For SQL, use database.",
     parameters: &[
         Parameter::new(
             "store",
