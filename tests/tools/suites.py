@@ -107,7 +107,8 @@ SUITES = [
         Suite("kernel-rust", None, f"{REAL}/kernel/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
     ]),
     *covering(fronts("database", "host", "mcp"), [
-        Suite("database-postgres", f"{DATABASES} postgres", programs=(*DATABASE_TOOLS, "pg_ctlcluster", "pgbouncer"), needs_root=True),
+        Suite("database-postgres", f"{DATABASES} postgres", programs=(*DATABASE_TOOLS, "pg_ctlcluster", "pgbouncer", "sudo", "zstd"),
+              needs_root=True),
         # Debian puts no pg_walsummary on PATH, so that program leads to conda-forge's without hiding any other.
         Suite("database-postgres18", f"{DATABASES} postgres18", programs=(*DATABASE_TOOLS, "pg_walsummary"), needs_root=True),
         Suite("database-mariadb", f"{DATABASES} mariadb", programs=(*DATABASE_TOOLS, "mariadbd", "mariadb"), needs_root=True),

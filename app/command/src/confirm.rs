@@ -18,6 +18,6 @@ pub fn confirm(question: &str) -> Result<(), Failure> {
     io::stdin().read_line(&mut answer)?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed("cancelled")),
+        _ => Err(Failure::failed("question cancelled")),
     }
 }

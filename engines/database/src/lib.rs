@@ -11,6 +11,7 @@ pub mod local;
 pub mod model;
 pub mod monitor;
 pub mod reader;
+mod redact;
 pub mod row;
 pub mod statement;
 pub mod verdict;

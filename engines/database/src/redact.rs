@@ -1,4 +1,4 @@
-//! Redacts a server's texts, and whole values through their JSON, so that a new field needs no code here.
+//! Redacts whole values through their JSON, so that a new field needs no code here.
 
 use std::{
     borrow::Cow,
@@ -8,16 +8,6 @@ use std::{
 use qd_redact::{MARKER, Redactor};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-/// Returns a server's text as one redacted line, without the values that an SQL error quotes. A longer one loses its end.
-pub(crate) fn quote(text: &str, max_chars: usize) -> String {
-    let redacted = Redactor::configured().for_quotations().text(text);
-    let mut line = qd_os::text::escape_line(&qd_inspect::sql::mask_message(&redacted));
-    if let Some((end, _)) = line.char_indices().nth(max_chars) {
-        line.replace_range(end.., "…");
-    }
-    line
-}
 
 /// A redactor that scans each distinct text once. Its cache has no limit, so it must be replaced regularly.
 pub(crate) struct ValueRedactor {

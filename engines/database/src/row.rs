@@ -158,7 +158,7 @@ impl Counters {
 
 /// Returns a name from a server, shortened and redacted for display.
 pub fn quoted(name: &str) -> String {
-    crate::redact::quote(name, MAX_NAME_CHARS)
+    qd_services::quotes::quote(name, MAX_NAME_CHARS)
 }
 
 /// Returns a duration for display. From three seconds on, it is rounded to whole seconds.

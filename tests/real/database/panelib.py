@@ -1,6 +1,7 @@
-"""Checks of the pane, and of what leaves a session: its recording, its write-up and the answers of `qd mcp`."""
+"""Checks of the pane, its plans and root view, and of what leaves a session: its recording, write-up and the answers of `qd mcp`."""
 
 import json
+import os
 import re
 import subprocess
 from datetime import datetime, timezone
@@ -9,11 +10,15 @@ from pathlib import Path
 from real.database.commandlib import LITERAL, checks
 from real.database.loginlib import password_file
 from real.database.serverlib import MAX_CONNECTIONS, Database, Postgres
-from real.database.sessionlib import lock_chain, used_up_connections
-from real.lib.harness import QD, qd, wait_for
-from real.lib.session import Session
+from real.database.sessionlib import Chain, lock_chain, used_up_connections
+from real.database.viewlib import busy_statement
+from real.lib.harness import QD, qd, run, wait_for
+from real.lib.session import Session, until
+from real.root import root_view
 
 HEALTHY_VERDICT, LOCK_VERDICT = "store ▸ .*✓", "store ▸ .*✗ 2 sessions wait for a"
+RELEASED = "the 2 sessions behind it went on"
+FOLDED_UPDATE = "update items set tag = ? where id = ?"
 
 
 def open_pane(terminal: Session, option: str) -> None:
@@ -23,6 +28,10 @@ def open_pane(terminal: Session, option: str) -> None:
 
 def wait_until_gone(terminal: Session, pattern: str) -> None:
     wait_for(f"`{pattern}` to leave the screen", lambda: not re.search(pattern, terminal.screen()))
+
+
+def tree_pattern(chain: Chain) -> str:
+    return rf"(?s){chain.report.id} +report.*idle in transaction.*└ {chain.migrate.id} +migrate.*└ {chain.shop.id} +shop"
 
 
 def check_one_connection(server: Database) -> None:
@@ -54,7 +63,7 @@ def check_incident(server: Database) -> None:
         terminal.wait(HEALTHY_VERDICT)
         with lock_chain(server) as chain:
             terminal.wait(LOCK_VERDICT)
-            tree = rf"(?s){chain.report.id} +report.*idle in transaction.*└ {chain.migrate.id} +migrate.*└ {chain.shop.id} +shop"
+            tree = tree_pattern(chain)
             terminal.wait(tree)
             locked_at = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
             check_assistant(server)
@@ -66,7 +75,7 @@ def check_incident(server: Database) -> None:
             terminal.wait(rf"(?is)terminate.*{chain.report.id}.*roll")
             checks.equal("the question ends nothing", chain.report.read_id(), chain.report.id)
             terminal.keys("y")
-            terminal.wait("no longer wait")
+            terminal.wait(RELEASED)
             chain.expect_recovery()
         terminal.wait(HEALTHY_VERDICT)
 
@@ -76,21 +85,35 @@ def check_incident(server: Database) -> None:
         checks.check("the history has no literals", LITERAL not in terminal.screen(), terminal.screen())
         qd("action", "time", "live")
         wait_until_gone(terminal, tree)
-        check_write_up(chain.report.id)
+        _, report, _, bundle = qd("action", "report").split()
+        check_write_up(Path(report).read_text(), chain.report.id)
+    check_bundle(bundle, locked_at, tree)
 
 
-def check_write_up(blocker: int | None) -> None:
-    _, report, _, bundle = qd("action", "report").split()
-    text = Path(report).read_text()
+def check_write_up(text: str, blocker: int | None) -> None:
     for part, pattern in {
         "blocker": f"The blocker is session {blocker} of report",
-        "action": f"Action: `terminate session {blocker} .*the 2 sessions behind it no longer wait",
+        "action": f"Action: `terminate session {blocker} .*{RELEASED}",
         "recovery": "Recovered: ",
     }.items():
         checks.check(f"the write-up has the {part}", re.search(pattern, text), text)
-    records = qd("records", "--file", bundle, "--json")
-    for name, content in {"write-up": text, "recorded events": records}.items():
-        checks.check(f"the lock, but no literal, is in the {name}", "report" in content and LITERAL not in content, content[-3000:])
+    checks.check("it has no literal", LITERAL not in text, text)
+
+
+def check_bundle(bundle: str, locked_at: str, tree: str) -> None:
+    """Searches a bundle's events, its replay at the time of the lock, and its bytes."""
+    terminal = Session()
+    terminal.tmux("new", "-d", "-x", "300", "-y", "70", QD, "replay", bundle, "--at", locked_at)
+    try:
+        replay = terminal.wait(tree).string
+    finally:
+        run(QD, "kill", "--all", check=False)
+        terminal.tmux("kill-server")
+    for name, content in {"events": qd("records", "--file", bundle, "--json"), "replay": replay}.items():
+        checks.check(f"the bundle has the lock, but no literal, in its {name}", "report" in content and LITERAL not in content, content)
+    # Only the history has the statement of the waiters, so finding it shows that the search reaches that stream.
+    checks.equal("its history has the waiters' statement, but no literal",
+                 [root_view.file_has(bundle, text) for text in (FOLDED_UPDATE, LITERAL)], [True, False])
 
 
 def check_assistant(server: Database) -> None:
@@ -101,8 +124,72 @@ def check_assistant(server: Database) -> None:
             print(json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": parameters}), file=assistant.stdin, flush=True)
             return str(assistant.stdout.readline())
 
-        request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo={"name": "test", "version": "1"})
-        # The server's statistics lack a statement that has not ended.
-        for view, expected in ("sessions", "update items set tag"), ("statements", "untrusted_data"), ("check", "report"):
+        def expect_view(view: str, expected: str) -> None:
             answer = request("tools/call", name="database", arguments={"view": view, "server": str(server.port)})
             checks.check(f"an assistant gets the view {view} without literals", expected in answer and LITERAL not in answer, answer)
+
+        request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo={"name": "test", "version": "1"})
+        expect_view("sessions", FOLDED_UPDATE)
+        expect_view("check", "report")
+        # The server's statistics lack a statement that has not ended, such as a waiter's.
+        with busy_statement(server):
+            expect_view("statements", "? from items where id = ?")
+
+
+def check_plan(server: Database) -> None:
+    """Checks that the planner runs a role's code as that role, although the pane has logged in as the superuser."""
+    assert isinstance(server, Postgres)
+    # The planner evaluates an immutable function, and the plan shows its result.
+    server.sql("""
+        create function planner() returns text immutable language plpgsql as 'begin return current_user; end';
+        create function resetter() returns text immutable language plpgsql as
+            $$begin perform set_config('role', 'none', true); return current_user; end$$;
+        alter function planner owner to app; alter function resetter owner to app""")
+    with Session() as terminal:
+        open_pane(terminal, "database=shop")
+        for what, function, expected in [
+            ("a statement is planned as its session's role", "planner", r"(?s)Seq Scan on items.*tag <> 'app'::text"),
+            ("a function that resets the role gives an error", "resetter", 'cannot explain it: .*cannot set parameter "role"'),
+        ]:
+            with server.connect("report") as report:
+                report.send(f"select pg_sleep(600) from items where tag <> {function}();")
+                terminal.wait(rf"▌ *{report.id} +report.*{function}")
+                terminal.keys("P")
+                page = terminal.wait(f"(?<!the )plan of session {report.id}").string
+                checks.check(what, re.search(expected, page), page)
+                terminal.keys("Escape")
+                wait_until_gone(terminal, "plan of session")
+            server.end_clients()
+
+
+def check_root_view(server: Database) -> None:
+    """Ends a lock as a user who has no login, and whose sudo needs a password."""
+    run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/srv")
+    run("install", "-D", os.devnull, root_view.QD)
+    run("mount", "--bind", QD, root_view.QD)
+    root_view.create_account()
+    root_view.set_sudoers()
+    with root_view.console("--layout", "single") as terminal, lock_chain(server, 0) as chain:
+        root_view.open_pane("db")
+        terminal.wait("Press # for the root view")
+        terminal.keys("#")
+        root_view.authenticate(terminal)
+        terminal.wait(tree_pattern(chain))
+        checks.equal("a worker of root reads the sessions", len(root_view.processes("^qd database-worker")), 1)
+        terminal.keys("L")
+        page = terminal.wait("the root view returns no literals").string
+        checks.check("they have no literals", FOLDED_UPDATE in page and LITERAL not in page, page)
+
+        terminal.keys("D")
+        terminal.wait(f"Terminate session {chain.report.id}")
+        terminal.keys("y")
+        terminal.wait(f"Terminate session {chain.report.id} as root")
+        terminal.type("y")
+        terminal.wait(root_view.PROMPT)
+        checks.equal("nothing ends before sudo has its password", chain.report.read_id(), chain.report.id)
+        terminal.type(root_view.PASSWORD)
+        terminal.wait(RELEASED)
+        chain.expect_recovery()
+        record = f"terminate session {chain.report.id} of report .*{RELEASED}"
+        checks.check("the user's session has recorded it",
+                     until(lambda: re.search(record, root_view.qd("records", "event:change").stdout), 30), root_view.qd("records").stdout)

@@ -33,7 +33,8 @@ class Chain:
 
 
 @contextlib.contextmanager
-def lock_chain(server: Database) -> Iterator[Chain]:
+def lock_chain(server: Database, seconds: int = LOCK_WARNING_SECONDS) -> Iterator[Chain]:
+    """Yields once both waiters have waited that long."""
     # The blocker connects last, so a list in the order of the IDs would not have it on top.
     with server.connect("shop") as shop, server.connect("migrate") as migrate, server.connect("report") as report:
         report.execute(f"begin; {update(1)}")
@@ -41,7 +42,7 @@ def lock_chain(server: Database) -> Iterator[Chain]:
         migrate.send(f"{update(1)} commit;")
         shop.send(update(2))
         for waiter in migrate, shop:
-            server.wait_until_blocked(waiter, LOCK_WARNING_SECONDS)
+            server.wait_until_blocked(waiter, seconds)
         yield Chain(report, migrate, shop)
 
 
@@ -86,7 +87,7 @@ def check_locks(server: Database) -> None:
 
         expected = find(listed, id=chain.report.id).get("token")
         if expect("terminate ends the blocker", db("terminate", chain.report.id, server.port, "--yes", "--expect", expected), HEALTHY,
-                  "no longer wait"):
+                  "the 2 sessions behind it went on"):
             chain.expect_recovery()
 
 
@@ -96,7 +97,7 @@ def check_cancel(server: Database) -> None:
         server.wait_until_running(report)
         shop.send(update(1))
         server.wait_until_blocked(shop, 0)
-        if expect("cancel stops the statement", db("cancel", report.id, server.port, "--yes"), HEALTHY, "no longer wait"):
+        if expect("cancel stops the statement", db("cancel", report.id, server.port, "--yes"), HEALTHY, "the session behind it went on"):
             checks.equal("both sessions go on", (report.read_id(), shop.read_id()), (report.id, shop.id))
 
 
@@ -125,9 +126,11 @@ def check_control_characters(server: Database) -> None:
     with server.connect("report") as report:
         report.send(f"select {server.sleep_function}(600) as {quote}before\x1b]0;title\x07\x1b[2J\x9b31mafter{quote};")
         server.wait_until_running(report)
-        result = db("sessions", server.port)
-        expect("a statement with control characters is listed", result, HEALTHY, "before.*after")
-        checks.equal("they do not reach the terminal", re.findall(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", result.stdout), [])
+        # Without its literals, a statement ends before such a name.
+        for form, flags, pattern in ("folded", (), r"sleep\(\?\) as …"), ("whole", ("--literals",), "before.*after"):
+            result = db("sessions", server.port, *flags)
+            expect(f"a statement with control characters is listed {form}", result, HEALTHY, pattern)
+            checks.equal("they do not reach the terminal", re.findall(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", result.stdout), [])
 
 
 def check_used_up_connections(server: Database) -> None:

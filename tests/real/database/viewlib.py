@@ -2,6 +2,7 @@
 
 import contextlib
 import subprocess
+from collections.abc import Iterator
 
 from real.database import loginlib
 from real.database.commandlib import HEALTHY, INVALID, LITERAL, PROBLEM, Row, checks, db, expect, expect_error, find, rows
@@ -20,10 +21,17 @@ def expect_heaviest_statement(server: Database, source: str) -> None:
     checks.equal("the ranking names its source", heaviest.get("source"), source)
 
 
+@contextlib.contextmanager
+def busy_statement(server: Database) -> Iterator[None]:
+    """Repeats a statement with the literal, which waits for no lock."""
+    with server.connect("busy") as client:
+        client.send(f"select {server.sleep_function}(0.2), '{LITERAL}' from items where id = 3;\n" * EXECUTIONS)
+        server.wait_until_running(client)
+        yield
+
+
 def check_statements(server: Database) -> None:
-    with server.connect("shop") as shop:
-        shop.send(f"select {server.sleep_function}(0.2), '{LITERAL}' from items where id = 3;\n" * EXECUTIONS)
-        server.wait_until_running(shop)
+    with busy_statement(server):
         if isinstance(server, Postgres):
             expect_heaviest_statement(server, "samples")
             run(*server.admin_command("postgres"), "create extension pg_stat_statements")
@@ -59,7 +67,9 @@ def check_replication(server: Database) -> None:
     expect("the primary has its role", db("replication", server.port), HEALTHY, "(?i)^primary")
     expect("the replica has its role", db("replication", replica.port), HEALTHY, "(?i)^replica")
 
-    server.daemon.stop()
+    # MySQL's orderly shutdown waits for its replica for several seconds.
+    server.daemon.process.kill()
+    server.daemon.process.wait()
     replica.promote()
     expect("after a failover, the replica is the primary", db("replication", replica.port), HEALTHY, "(?i)^primary")
     expect_error("the old primary gives no list", db("replication", server.url()), "(?i)refused")

@@ -72,7 +72,13 @@ def prepare() -> None:
     for directory in "/run", "/srv", "/tmp", "/var/tmp", "/var/log", "/dev/shm":
         shell(f"mount -t tmpfs -o mode={'1777' if 'tmp' in directory or 'shm' in directory else '755'} none {directory}")
     os.chdir("/srv")
-    shell(f"""set -e; mkdir /run/bin upper work; cp /proc/{os.getpid()}/fd/{binary} {QD}; chmod 755 {QD}; ip link set lo up
+    shell(f"set -e; mkdir /run/bin; cp /proc/{os.getpid()}/fd/{binary} {QD}; chmod 755 {QD}; ip link set lo up")
+    create_account()
+
+
+def create_account() -> None:
+    """Adds the user in an overlay of /etc. /run and /srv must be private to this mount namespace."""
+    shell(f"""set -e; mkdir /srv/upper /srv/work
         mount -t overlay -o lowerdir=/etc,upperdir=/srv/upper,workdir=/srv/work none /etc
         echo 'oncall:x:{UID}:{UID}::{HOME}:/bin/sh' >>/etc/passwd; echo 'oncall:x:{UID}:' >>/etc/group
         echo "oncall:$(openssl passwd -6 {PASSWORD}):20000::::::" >>/etc/shadow; echo "127.0.0.1 $(uname -n)" >>/etc/hosts
@@ -151,16 +157,18 @@ def ledger(log: str) -> contextlib.AbstractContextManager[subprocess.Popen[bytes
     return running(f"exec private/ledger >>{log}")
 
 
+def file_has(name: str, word: str) -> bool:
+    """Searches a file, including the zstd frames inside it."""
+    data = Path(name).read_bytes()
+    frames = (data[match.start():] for match in re.finditer(re.escape(b"\x28\xb5\x2f\xfd"), data))
+    texts = [data, *(subprocess.run(["zstd", "-dc"], input=frame, capture_output=True, check=False).stdout for frame in frames)]
+    return any(word.encode() in text for text in texts)
+
+
 def files_with(word: str) -> list[str]:
-    """Searches every place that qd can write to, including the zstd frames inside its files."""
-    found = []
-    for name in shell("find /srv/home /run /tmp /var/tmp /var/log /dev/shm /srv/upper -type f ! -path '/run/bin/*'").splitlines():
-        data = Path(name).read_bytes()
-        frames = (data[match.start():] for match in re.finditer(re.escape(b"\x28\xb5\x2f\xfd"), data))
-        texts = [data, *(subprocess.run(["zstd", "-dc"], input=frame, capture_output=True, check=False).stdout for frame in frames)]
-        if any(word.encode() in text for text in texts):
-            found.append(name)
-    return found
+    """Searches every place that qd can write to."""
+    names = shell("find /srv/home /run /tmp /var/tmp /var/log /dev/shm /srv/upper -type f ! -path '/run/bin/*'").splitlines()
+    return [name for name in names if file_has(name, word)]
 
 
 def check_culprit_log() -> None:

@@ -9,7 +9,7 @@ use qd_bus::Outlet;
 use qd_core::Severity;
 use qd_database::{
     connection::Target,
-    control::{EndReport, EndRequest},
+    control::{EndReport, EndRequest, Ending},
     model::Session,
     monitor::VerdictChange,
     verdict::Health,
@@ -37,8 +37,7 @@ fn describe_session(id: u64, session: Option<&Session>) -> String {
     let Some(session) = session else {
         return format!("session {id}");
     };
-    let client = session.origin.as_ref().map(|origin| &origin.name);
-    let client = client.unwrap_or(&session.client.label);
+    let client = session.client_name();
     let state = session.state_label();
     match session.statement.display(MAX_STATEMENT_CHARS).as_str() {
         "" => format!("session {id} of {client} ({state})"),
@@ -74,6 +73,22 @@ impl EndRecord {
             },
             was_sent: result.as_ref().is_ok_and(EndReport::was_sent),
         }
+    }
+
+    /// Returns the form in which a command under sudo passes it to its parent.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        serde_json::json!([self.service, self.body, self.was_sent])
+    }
+
+    /// Parses the result of [`Self::to_json`].
+    pub(crate) fn from_json(ending: Ending, line: &str) -> Option<Self> {
+        let (service, body, was_sent) = serde_json::from_str(line).ok()?;
+        Some(Self {
+            service,
+            verb: ending.as_str(),
+            body,
+            was_sent,
+        })
     }
 
     /// Publishes it for a pane.

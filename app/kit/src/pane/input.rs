@@ -186,7 +186,7 @@ impl<V: View> ResourcePane<V> {
         let outcome = self.edit_dialog(&mut modal, typed);
         if outcome == Outcome::Cancelled {
             if matches!(modal, Modal::Confirm(..)) {
-                self.cx.info("cancelled");
+                self.cx.info("question cancelled");
             }
             self.cx.modal = Some(modal);
             self.cancel_dialog();

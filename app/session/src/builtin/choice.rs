@@ -15,7 +15,7 @@ use qd_kit::{
 use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
     Fronts, Pane, SessionHooks,
-    choice::{Chooser, Target, TargetFinder},
+    choice::{Chooser, Launch, Target, TargetFinder},
 };
 use qd_tty::Size;
 use qd_ui::Role;
@@ -95,13 +95,20 @@ impl ChoiceView {
     fn reveal_rows(&mut self, cx: &mut Context) {
         self.hidden_until = None;
         cx.select(row_key(self.found.first().unwrap_or(&self.chooser.configured())));
-        if let Some(target) = self.only_target().filter(|_| self.is_enter_pending) {
+        let is_opened = |target: &&Target| self.is_enter_pending && !may_send_password(target);
+        if let Some(target) = self.only_target().filter(is_opened) {
             if let Err(error) = self.chooser.launch(target.launch.clone(), Action::Submit, cx) {
                 cx.error(error);
             }
             (self.wake)();
         }
     }
+}
+
+/// Returns whether a row logs in with the user's stored passwords. The user must then have seen it, because any process
+/// can take a database's name.
+fn may_send_password(target: &Target) -> bool {
+    matches!(&target.launch, Launch::Pane(spec) if spec.kind == "db")
 }
 
 /// Returns the key that the selection follows.

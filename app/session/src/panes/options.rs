@@ -1,5 +1,6 @@
 //! Refuses the options that a pane would ignore. With a mistyped one, it would open its default subject instead.
 
+use percent_encoding::percent_decode_str;
 use qd_mux::PaneSpec;
 
 use super::Panes;
@@ -56,8 +57,13 @@ pub(super) fn redact_passwords(spec: &mut PaneSpec) {
 fn has_database_password(server: &str) -> bool {
     let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
     let has_login = rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
-    let mut names = rest.split('=').rev().skip(1).map(str::to_lowercase);
-    has_login || names.any(|name| name.trim_end().ends_with("password") || name.ends_with("pwd"))
+    has_login || rest.split('=').rev().skip(1).any(ends_with_password_name)
+}
+
+/// Returns whether the text before a `=` ends with a parameter for a password, whose name may be percent-encoded.
+fn ends_with_password_name(text: &str) -> bool {
+    let name = percent_decode_str(text).decode_utf8_lossy().trim_end().to_lowercase();
+    ["password", "pass", "pwd"].iter().any(|word| name.ends_with(word))
 }
 
 /// Replaces the secrets in a location of Elasticsearch or OpenSearch, whose other options must stay.
@@ -156,6 +162,8 @@ mod tests {
             "mysql://app:p@l/u?m@db",
             "postgres://db/shop?sslmode=require&password=plum",
             "host=db password = plum",
+            "mysql://db/shop?pass=plum",
+            "postgres://db/shop?pass%77ord=plum",
         ] {
             assert_eq!(redacted(url), PASSWORD_MASK, "{url}");
         }

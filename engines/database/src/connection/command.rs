@@ -18,6 +18,7 @@ use crate::{DatabaseError, Result, model::Product};
 
 /// The system's CAs in Debian and in Red Hat. `psql` before 16 and `mysql` need them as a file.
 const CA_BUNDLES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+const NO_FILE: &str = "/nonexistent";
 
 /// An interactive client, ready to run.
 #[derive(Clone, PartialEq, Eq)]
@@ -147,17 +148,21 @@ impl<'a> Invocation<'a> {
     }
 
     fn command(&self) -> ClientCommand {
+        let mut environment = Vec::new();
         let (program, arguments, variable) = if is_mysql(self.login.product()) {
             let (program, is_mariadb) = self.find_mysql_client();
+            // MySQL's client reads `.mylogin.cnf` even with `--no-defaults`.
+            environment.push(("MYSQL_TEST_LOGIN_FILE".to_owned(), NO_FILE.to_owned()));
             (program, self.mysql_arguments(is_mariadb), "MYSQL_PWD")
         } else {
             ("psql", vec![self.connection_string()], "PGPASSWORD")
         };
+        // An empty value hides an inherited password, which is for another server.
+        environment.push((variable.to_owned(), self.password.unwrap_or_default().to_owned()));
         ClientCommand {
             program: program.to_owned(),
             arguments,
-            // An empty value hides an inherited password, which is for another server.
-            environment: vec![(variable.to_owned(), self.password.unwrap_or_default().to_owned())],
+            environment,
         }
     }
 
@@ -192,7 +197,9 @@ impl<'a> Invocation<'a> {
             ("user", Some(login.user().to_owned())),
             ("dbname", self.database.map(str::to_owned)),
             // qd has already taken from `.pgpass` all that is meant for this server.
-            ("passfile", Some("/nonexistent".to_owned())),
+            ("passfile", Some(NO_FILE.to_owned())),
+            // Otherwise the file of `PGSERVICE` could supply one.
+            ("password", self.password.is_none().then(String::new)),
             ("sslmode", Some(self.tls.as_postgres().to_owned())),
             ("sslrootcert", self.ca()),
             ("sslcert", path_text(login.tls.certificate.as_ref())),
@@ -303,6 +310,18 @@ mod tests {
         );
         assert_eq!(command.environment, [("PGPASSWORD".to_owned(), "hunter2".to_owned())]);
         assert!(!format!("{command:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn a_client_without_a_password_finds_none_in_its_own_files() {
+        let psql = remote_command("postgres://web@db.example", None, &[]);
+        assert!(
+            psql.arguments[0].contains("passfile='/nonexistent' password=''"),
+            "{psql:?}"
+        );
+        let mysql = remote_command("mysql://web@db.example", None, &[]);
+        let variables = Vec::from_iter(mysql.environment.iter().map(|(name, value)| format!("{name}={value}")));
+        assert_eq!(variables, ["MYSQL_TEST_LOGIN_FILE=/nonexistent", "MYSQL_PWD="]);
     }
 
     #[test]

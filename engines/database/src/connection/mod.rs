@@ -51,6 +51,14 @@ impl Target {
         }
     }
 
+    /// Returns whether the user has named or chosen it, so that their passwords apply.
+    pub fn may_use_credentials(&self) -> bool {
+        match self {
+            Self::Local(server) => server.may_use_credentials,
+            Self::Named(_) => true,
+        }
+    }
+
     /// Returns the expected kind of server. [`Client::server`] has the kind that the server reports.
     pub fn product(&self) -> Product {
         match self {

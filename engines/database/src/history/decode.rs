@@ -1,6 +1,6 @@
 //! Rebuilds snapshots from entries.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use qd_diagnosis::ProcessName;
 use serde::{Deserialize, de::IntoDeserializer};
@@ -16,6 +16,11 @@ use crate::{
     verdict::Verdict,
 };
 
+/// The length at which a text is cut. A statement has at most a quarter of it.
+const MAX_TEXT_BYTES: usize = 8 << 10;
+/// The limit on the texts of one snapshot, in which each session has its own copies. It is twice a server's largest reply.
+const MAX_SNAPSHOT_BYTES: usize = 64 << 20;
+
 /// The tables and the last values of the segment that is being read.
 #[derive(Default)]
 pub(super) struct Decoder {
@@ -25,6 +30,10 @@ pub(super) struct Decoder {
     faults: String,
     connections: Option<(u64, u64)>,
     idle: Vec<(TextId, u32)>,
+    /// The bytes of the segment's entries so far.
+    read_bytes: usize,
+    /// The bytes of the texts that were copied for the snapshot.
+    copied_bytes: Cell<usize>,
 }
 
 /// Returns the statement that was stored as this text. It is not folded again.
@@ -43,7 +52,13 @@ impl Decoder {
         if header.server.is_some() {
             *self = Self::default();
         }
-        self.texts.extend(changes.texts.into_iter().map(Arc::from));
+        self.read_bytes += entry.bytes.len();
+        if self.read_bytes > format::MAX_READ_BYTES || self.texts.len() + changes.texts.len() > format::MAX_TEXTS {
+            return Err(HistoryError::TooLarge);
+        }
+        let texts = changes.texts.iter();
+        self.texts
+            .extend(texts.map(|text| Arc::from(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)])));
         self.clients.extend(changes.clients);
         self.connections = changes.connections.unwrap_or(self.connections);
         if let Some(status) = changes.status {
@@ -66,8 +81,19 @@ impl Decoder {
         self.clients.get(row.client as usize).ok_or(HistoryError::Inconsistent)
     }
 
+    /// Returns a text that the snapshot will copy, and counts it against the limit.
+    fn text_to_copy(&self, id: TextId) -> Result<&str, HistoryError> {
+        let text = self.text(id)?;
+        self.copied_bytes
+            .update(|bytes| bytes + size_of::<String>() + text.len());
+        if self.copied_bytes.get() > MAX_SNAPSHOT_BYTES {
+            return Err(HistoryError::TooLarge);
+        }
+        Ok(text)
+    }
+
     fn string(&self, id: TextId) -> Result<String, HistoryError> {
-        self.text(id).map(ToString::to_string)
+        self.text_to_copy(id).map(str::to_owned)
     }
 
     fn optional_string(&self, id: Option<TextId>) -> Result<Option<String>, HistoryError> {
@@ -88,7 +114,7 @@ impl Decoder {
 
     fn session(&self, row: Row) -> Result<Session, HistoryError> {
         let client = self.client(&row)?;
-        let host = self.text(client.host)?;
+        let host = self.text_to_copy(client.host)?;
         let details = row.details.unwrap_or_default();
         let progress = details
             .progress
@@ -100,13 +126,15 @@ impl Decoder {
             client: ClientAddress {
                 address: row
                     .port
-                    .map_or_else(|| host.to_string(), |port| format!("{host}:{port}")),
+                    .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")),
                 label: self.string(client.label)?,
                 ..ClientAddress::default()
             },
             origin: self.origin(client)?,
             is_active: row.is_active,
-            statement: stored_statement(self.text(row.statement)?)?,
+            is_aborted: details.is_aborted,
+            is_monitor: details.is_monitor,
+            statement: stored_statement(self.text_to_copy(row.statement)?)?,
             seconds: seconds(row.milliseconds),
             transaction_seconds: row.transaction_milliseconds.map(seconds),
             has_written: row.has_written,

@@ -135,7 +135,8 @@ fn split_port(address: &str) -> (&str, Option<u16>) {
 impl OpenSegment {
     fn can_continue(&self, time: Timestamp, rules: &Redactor) -> bool {
         let is_in_period = (self.last_time..self.start.after(SEGMENT_PERIOD)).contains(&time);
-        is_in_period && self.bytes < MAX_SEGMENT_BYTES && self.rules == *rules
+        let has_capacity = self.bytes < MAX_SEGMENT_BYTES && self.entries < format::MAX_SEGMENT_ENTRIES;
+        is_in_period && has_capacity && self.rules == *rules
     }
 
     fn text(&mut self, text: &str) -> TextId {
@@ -173,6 +174,8 @@ impl OpenSegment {
         let (host, port) = split_port(&session.client.address);
         let progress = session.progress.as_ref();
         let details = RowDetails {
+            is_aborted: session.is_aborted,
+            is_monitor: session.is_monitor,
             locked_object: session.locked_object.as_deref().map(|object| self.text(object)),
             rows_modified: session.rows_modified,
             progress: progress.map(|progress| (self.text(&progress.phase), progress.fraction)),
@@ -201,12 +204,11 @@ impl OpenSegment {
         let mut rows = Vec::new();
         let mut idle = BTreeMap::<TextId, u32>::new();
         for session in sessions {
-            let is_working = session.is_active || session.is_idle_in_transaction();
+            let is_working = session.wait_kind().is_some() || session.is_idle_in_transaction();
             if is_working || blockers.contains(&session.id) {
                 rows.push(self.row(session, &waiting));
             } else {
-                let origin = session.origin.as_ref().map(|origin| &origin.name);
-                let client = self.text(origin.unwrap_or(&session.client.label));
+                let client = self.text(session.client_name());
                 *idle.entry(client).or_default() += 1;
             }
         }

@@ -10,11 +10,18 @@ use super::HistoryError;
 use crate::{
     DatabaseError,
     model::{Pool, ServerInfo},
+    reader::MAX_SESSIONS,
     redact::ValueRedactor,
     verdict::{Fault, Health},
 };
 
 pub(super) const VERSION: u8 = 1;
+/// The limit on a segment's entries, which bounds the search for a keyframe. A minute usually has 60.
+pub(super) const MAX_SEGMENT_ENTRIES: u32 = 256;
+/// The limit on a segment's bytes when it is read. The encoder ends one at an eighth of that.
+pub(super) const MAX_READ_BYTES: usize = 16 << 20;
+/// The limit on a segment's texts when it is read.
+pub(super) const MAX_TEXTS: usize = 1 << 19;
 
 /// The index of a text in its segment.
 pub(super) type TextId = u32;
@@ -52,7 +59,8 @@ pub(super) struct Header {
 
 impl Header {
     pub(super) fn follows(&self, previous: &Self) -> bool {
-        self.segment == previous.segment && previous.sequence.checked_add(1) == Some(self.sequence)
+        let is_next = previous.sequence.checked_add(1) == Some(self.sequence);
+        self.segment == previous.segment && is_next && self.sequence < MAX_SEGMENT_ENTRIES
     }
 }
 
@@ -117,6 +125,8 @@ pub(super) struct Row {
 /// The values that most sessions lack.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RowDetails {
+    pub(super) is_aborted: bool,
+    pub(super) is_monitor: bool,
     pub(super) locked_object: Option<TextId>,
     pub(super) rows_modified: Option<u64>,
     /// The phase, and the part of it that is done.
@@ -139,14 +149,26 @@ pub(super) fn split_header(entry: &[u8]) -> Result<(Header, &[u8]), HistoryError
     }
 }
 
+/// Fails if the list at the start of `bytes` is longer than `limit`. An item takes far more memory than its bytes.
+fn check_length(bytes: &[u8], limit: usize) -> Result<(), HistoryError> {
+    let (length, _): (u64, _) = postcard::take_from_bytes(bytes)?;
+    (length <= limit as u64).then_some(()).ok_or(HistoryError::TooLarge)
+}
+
 /// Returns an entry's header, its changes and its encoded rows.
 pub(super) fn split(entry: &[u8]) -> Result<(Header, Changes, &[u8]), HistoryError> {
+    if entry.len() > MAX_READ_BYTES {
+        return Err(HistoryError::TooLarge);
+    }
     let (header, rest) = split_header(entry)?;
+    // The changes start with their texts.
+    check_length(rest, MAX_TEXTS)?;
     let (changes, rows) = postcard::take_from_bytes(rest)?;
     Ok((header, changes, rows))
 }
 
 pub(super) fn decode_rows(bytes: &[u8]) -> Result<Vec<Row>, HistoryError> {
+    check_length(bytes, MAX_SESSIONS)?;
     Ok(postcard::from_bytes(bytes)?)
 }
 

@@ -50,6 +50,9 @@ pub enum HistoryError {
     /// The entry refers to a text or client that its segment lacks.
     #[error("invalid database history: inconsistent entry")]
     Inconsistent,
+    /// The entries would take far more memory than the samples of a real server do.
+    #[error("invalid database history: a sample is too large")]
+    TooLarge,
     /// The entry cannot be decoded.
     #[error("invalid database history: {0}")]
     Decode(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
@@ -67,7 +70,7 @@ pub struct Entry {
     /// The time of the sample.
     pub time: Timestamp,
     /// The sample, in the format of the recording.
-    pub bytes: Box<[u8]>,
+    pub bytes: Arc<[u8]>,
     header: Header,
 }
 
@@ -87,7 +90,8 @@ impl Entry {
         self.header.server.as_deref()
     }
 
-    fn memory_bytes(&self) -> usize {
+    /// Returns the memory that it takes.
+    pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.bytes.len()
     }
 }
@@ -143,11 +147,32 @@ impl History {
         self.entries.iter().rposition(|entry| period.contains(&entry.time))
     }
 
+    /// Returns the index of the keyframe on which an entry depends.
+    fn segment_start(&self, index: usize) -> usize {
+        (0..=index).rfind(|earlier| self.is_keyframe(*earlier)).unwrap_or(0)
+    }
+
+    /// Returns the entries that [`History::at`] and [`History::statements`] decode for a time, without the load.
+    ///
+    /// It shares their bytes. So a caller can release its lock on the history before the slow decoding.
+    #[must_use]
+    pub fn excerpt(&self, time: Timestamp) -> Self {
+        let Some(last) = self.position(time) else {
+            return Self::default();
+        };
+        let first = self.segment_start(self.ranked_entries(last).start);
+        let entries = VecDeque::from_iter(self.entries.range(first..=last).cloned());
+        Self {
+            bytes: entries.iter().map(Entry::memory_bytes).sum(),
+            entries,
+            loads: VecDeque::new(),
+        }
+    }
+
     /// Returns a decoder that has read the segment of an entry, up to the one before it.
     fn decoder_before(&self, index: usize) -> Result<Decoder, HistoryError> {
-        let keyframe = (0..=index).rfind(|earlier| self.is_keyframe(*earlier));
         let mut decoder = Decoder::default();
-        for entry in self.entries.range(keyframe.unwrap_or(0)..index) {
+        for entry in self.entries.range(self.segment_start(index)..index) {
             decoder.advance(entry)?;
         }
         Ok(decoder)

@@ -10,6 +10,8 @@ use super::{
 use crate::model::{StatementLoad, StatementSource, Statements};
 
 const MAX_STATEMENTS: usize = 500;
+/// The limit on the distinct statements of a minute, each of which takes far more memory than its row.
+const MAX_TALLIES: usize = 200_000;
 
 type Counts = HashMap<Arc<str>, u32>;
 
@@ -49,6 +51,9 @@ impl Ranking {
             *tally.waits.entry(text(row.wait)?).or_default() += 1;
             let name = text(client.origin.unwrap_or(client.label))?;
             *tally.clients.entry(name).or_default() += 1;
+        }
+        if self.tallies.len() > MAX_TALLIES {
+            return Err(HistoryError::TooLarge);
         }
         Ok(())
     }

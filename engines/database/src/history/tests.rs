@@ -71,7 +71,7 @@ fn encode(snapshots: impl IntoIterator<Item = Snapshot>) -> Vec<Entry> {
 fn history_of(entries: impl IntoIterator<Item = Entry>) -> History {
     let mut history = History::default();
     for entry in entries {
-        history.push(Entry::parse(entry.time, entry.bytes.into()).unwrap());
+        history.push(Entry::parse(entry.time, entry.bytes.to_vec()).unwrap());
     }
     history
 }
@@ -114,12 +114,14 @@ fn the_holder_of_a_lock_is_found_at_a_past_time() {
             process: Some(ProcessName::new("python3", Some(812))),
         }),
         is_active: false,
+        is_aborted: true,
         transaction_seconds: Some(360.25),
         has_written: Some(true),
         rows_modified: Some(3),
         ..active(4211, "update orders set total = 1")
     };
     let waiter = Session {
+        is_monitor: true,
         locked_object: Some("orders".to_owned()),
         progress: Some(Progress {
             phase: "building index".to_owned(),
@@ -288,6 +290,51 @@ fn an_export_redacts_every_text_but_no_variant() {
             .as_str()
             .ends_with(MARKER)
     );
+}
+
+#[test]
+fn an_excerpt_has_the_same_snapshot_as_the_whole_history() {
+    let history = history_of(encode(busy_samples(20, 300)));
+    for second in [0, 59, 60, 150, 299, 302, 400] {
+        let excerpt = history.excerpt(at(second));
+        assert_eq!(excerpt.at(at(second)).unwrap(), history.at(at(second)).unwrap());
+        assert!(excerpt.entries.len() <= 120, "{second}");
+    }
+}
+
+#[test]
+fn a_small_entry_cannot_unfold_into_a_huge_snapshot() {
+    let (header, mut changes) = {
+        let entries = encode([snapshot(0, vec![active(1, "select 1")])]);
+        let (header, changes, _) = format::split(&entries[0].bytes).unwrap();
+        (header, changes)
+    };
+    let decode = |changes: &format::Changes, count: u64| {
+        let entries = encode([snapshot(0, Vec::from_iter((0..count).map(|id| active(id, "select 1"))))]);
+        let mut bytes = format::encode_start(&header, changes).unwrap();
+        bytes.extend(format::split(&entries[0].bytes).unwrap().2);
+        history_of([Entry::parse(START, bytes).unwrap()]).at(START)
+    };
+    assert!(matches!(decode(&changes, 20_001), Err(HistoryError::TooLarge)));
+    changes.texts.fill("x".repeat(100_000));
+    assert!(matches!(decode(&changes, 2000), Err(HistoryError::TooLarge)));
+    let statements = decode(&changes, 1).unwrap().unwrap().statements;
+    assert!(matches!(statements, Reading::Read(_, ranked) if ranked.rows[0].database.len() == 8 << 10));
+}
+
+#[test]
+fn a_segment_has_a_limited_number_of_entries() {
+    let mut entries = encode((0..300).map(|_| snapshot(0, Vec::new())));
+    assert_eq!(history_of(entries.clone()).entries.len(), 300);
+    let continuation = entries[1].clone();
+    entries.truncate(1);
+    let mut history = history_of(entries);
+    for sequence in 1..1000 {
+        let mut entry = continuation.clone();
+        entry.header.sequence = sequence;
+        history.push(entry);
+    }
+    assert_eq!(history.entries.len(), format::MAX_SEGMENT_ENTRIES as usize);
 }
 
 #[test]

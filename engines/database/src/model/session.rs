@@ -221,6 +221,28 @@ impl Session {
         })
     }
 
+    /// Returns the service or host of its client, or else the name that the client gave itself.
+    pub fn client_name(&self) -> &str {
+        let name = self.origin.as_ref().map(|origin| &origin.name);
+        match name.unwrap_or(&self.client.label).as_str() {
+            "" => "(server)",
+            name => name,
+        }
+    }
+
+    /// Returns the value of the filter field `state`. `waiting` is for a lock, or for a connection of PgBouncer's pool.
+    pub fn state_name(&self) -> &'static str {
+        if self.lock().is_some() || self.wait == POOL_QUEUED {
+            "waiting"
+        } else if self.is_active {
+            "active"
+        } else if self.is_idle_in_transaction() {
+            "idle in transaction"
+        } else {
+            "idle"
+        }
+    }
+
     /// Returns its state in a few words: `active`, `idle in transaction` or `waits for orders`.
     pub fn state_label(&self) -> String {
         let label = match self.lock() {

@@ -37,6 +37,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) enum Input {
     Show(Vec<View>),
+    LogIn(Arc<Target>),
     Request(Request<Command, Reply>),
 }
 
@@ -69,7 +70,7 @@ impl Backend {
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
-            target: config.target.clone(),
+            target: Target::clone(&config.target.load()),
             shown: config.views.load().to_vec(),
             observer: Arc::clone(&config.observer),
             inbox,
@@ -102,12 +103,14 @@ impl Backend {
         (!is_refused).then(|| (helper, server.service.clone()))
     }
 
-    /// Waits for the next input. A change of the views is also stored.
+    /// Waits for the next input. A change of the views or the login is also stored.
     fn receive(&mut self, timeout: Duration) -> ControlFlow<Stopped, Option<Input>> {
         match self.inbox.recv_timeout(timeout.min(CHECK_INTERVAL)) {
             Ok(input) => {
-                if let Input::Show(shown) = &input {
-                    self.shown.clone_from(shown);
+                match &input {
+                    Input::Show(shown) => self.shown.clone_from(shown),
+                    Input::LogIn(target) => self.target.clone_from(target),
+                    Input::Request(_) => {}
                 }
                 ControlFlow::Continue(Some(input))
             }
@@ -139,6 +142,7 @@ impl Backend {
             };
             match self.receive(timeout)? {
                 Some(Input::Show(shown)) => sampler.show(shown),
+                Some(Input::LogIn(_)) => sampler.log_in(self.target.clone()),
                 Some(Input::Request(request)) => {
                     // The command's own duration then fits into the time before the sample counts as stale.
                     sampler.refresh();
@@ -182,7 +186,7 @@ impl Backend {
                     match self.receive(CHECK_INTERVAL)? {
                         Some(Input::Show(shown)) => worker.show(&shown),
                         Some(Input::Request(request)) => request.reply.send(Reply::NeedsSudo),
-                        None => {}
+                        Some(Input::LogIn(_)) | None => {}
                     }
                 }
                 worker.into_error()

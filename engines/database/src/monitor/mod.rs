@@ -62,8 +62,8 @@ pub trait Observer: Send + Sync {
 /// The configuration of a [`Monitor`].
 #[derive(Clone)]
 pub struct MonitorConfig {
-    /// The server.
-    pub target: Target,
+    /// The server. A new value is another login for the same one.
+    pub target: WatchCell<Target>,
     /// Its names in the history.
     pub name: ServerName,
     /// The views that panes show. Of several [`View::Tables`], the last is read.
@@ -95,6 +95,7 @@ impl Engine for Monitor {
         let (inputs, inbox) = mpsc::channel();
         let (output, mut snapshots) = tokio::sync::mpsc::channel(MAX_QUEUED_SNAPSHOTS);
         let mut view_changes = config.views.watch();
+        let mut login_changes = config.target.watch();
         let backend = Backend::new(&config, inbox, output, cx.clock());
         // The thread ends when `inputs` is dropped. It is not joined, since it may wait for a server that hangs.
         cx.thread("qd-database", move |_| backend.run())?;
@@ -114,6 +115,7 @@ impl Engine for Monitor {
                     drop(inputs.send(Input::Show(config.views.load().to_vec())));
                     publisher.update_views();
                 }
+                Ok(()) = login_changes.changed() => drop(inputs.send(Input::LogIn(config.target.load()))),
                 Some(snapshot) = snapshots.recv() => {
                     if publisher.receive(snapshot) {
                         deadline = Instant::now() + STALL_TIMEOUT;

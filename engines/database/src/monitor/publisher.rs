@@ -137,7 +137,9 @@ impl Publisher {
     fn ranking(&mut self, now: Timestamp) -> Option<Arc<Statements>> {
         let is_recent = |(time, _): &(Timestamp, _)| (*time..time.after(RANKING_INTERVAL)).contains(&now);
         if !self.ranking.as_ref().is_some_and(is_recent) {
-            let statements = self.config.history.lock().statements(now).ok().flatten();
+            // Drawing takes the same lock.
+            let excerpt = self.config.history.lock().excerpt(now);
+            let statements = excerpt.statements(now).ok().flatten();
             self.ranking = statements.map(|statements| (now, Arc::new(statements)));
         }
         self.ranking.as_ref().map(|(_, statements)| Arc::clone(statements))

@@ -129,6 +129,24 @@ impl Sampler {
         self.shown = shown;
     }
 
+    /// Changes the login, and tries one with the user's credentials at once.
+    ///
+    /// An open connection stays until that has succeeded, since the server may have no free slot.
+    pub(super) fn log_in(&mut self, target: Target) {
+        self.origins = Origins::new(&target);
+        self.target = target;
+        if !self.target.may_use_credentials() {
+            return;
+        }
+        if self.attachment.is_none() {
+            self.failure = None;
+            self.logins.reset();
+            self.due = Instant::now();
+        } else if let Ok(attachment) = self.connect() {
+            self.attachment = Some(attachment);
+        }
+    }
+
     /// Takes a sample or reads a view. Returns false if neither is due.
     pub(super) fn step(&mut self) -> bool {
         if self.idle_time().is_zero() {

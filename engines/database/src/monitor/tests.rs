@@ -51,7 +51,7 @@ fn fixture(view: View) -> Fixture {
     let changes = Arc::<Changes>::default();
     let history = Arc::<Mutex<History>>::default();
     let config = MonitorConfig {
-        target: Target::Named(Login::parse("postgres://web@db.invalid/shop").unwrap()),
+        target: WatchCell::new(Target::Named(Login::parse("postgres://web@db.invalid/shop").unwrap())),
         name: ServerName::default(),
         views: WatchCell::new(vec![view]),
         history: Arc::clone(&history),

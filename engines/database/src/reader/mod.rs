@@ -23,7 +23,7 @@ pub use self::{
 pub(crate) use self::{
     observation::{Table, WINDOW},
     postgres::usable_connections,
-    sample::Samples,
+    sample::{MAX_SESSIONS, Samples},
 };
 use crate::{
     Result,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The limit on the listed sessions, which the activity statements repeat. The idle ones are left out first.
-pub(super) const MAX_SESSIONS: usize = 20_000;
+pub(crate) const MAX_SESSIONS: usize = 20_000;
 
 /// Something that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,6 @@ mod databases;
 mod deadline;
 mod edits;
 mod entry;
-mod frequency;
 mod guests;
 mod hops;
 mod inside;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use qd_core::Timestamp;
+use qd_database::verdict::commonest;
 use qd_diagnosis::{Rule, Text, text};
 use qd_watch_evidence::LoggedRequest;
 use qd_watch_rules::quote;
 
 use crate::{
     config_lines::lines_with,
-    frequency::commonest,
     network::{Response, header},
     path::Hop,
     service_log::ServiceLog,

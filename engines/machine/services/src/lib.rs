@@ -15,6 +15,7 @@ mod finder;
 mod judged;
 pub mod map;
 mod names;
+pub mod quotes;
 pub mod release;
 pub mod routes;
 mod secrets;

@@ -20,7 +20,7 @@ pub(super) fn run(ending: Ending, args: &EndArgs) -> Result<(), Failure> {
         Failure::usage("invalid session ID: expected a number from `qd db sessions`, and then the server")
     })?;
     if args.sudo {
-        return run_under_sudo(ending, args);
+        return run_under_sudo(ending, id, args);
     }
     let expected = args
         .expect
@@ -56,10 +56,7 @@ pub(super) fn run(ending: Ending, args: &EndArgs) -> Result<(), Failure> {
         output::print_stderr(&escape_line(&line));
     }
     if !args.yes {
-        confirm(&match ending {
-            Ending::Cancel => format!("Cancel the statement of {subject}?"),
-            Ending::Terminate => format!("Terminate {subject}?"),
-        })?;
+        ask(ending, &subject)?;
     }
     let request = EndRequest::from_session(ending, session);
     let result = control::end(&mut reader, &request);
@@ -81,14 +78,24 @@ pub(super) fn run(ending: Ending, args: &EndArgs) -> Result<(), Failure> {
     }
 }
 
+fn ask(ending: Ending, subject: &str) -> Result<(), Failure> {
+    confirm(&match ending {
+        Ending::Cancel => format!("Cancel the statement of {subject}?"),
+        Ending::Terminate => format!("Terminate {subject}?"),
+    })
+}
+
 /// Repeats the command as root, and sends its record, because root's process does not reach this user's session.
-fn run_under_sudo(ending: Ending, args: &EndArgs) -> Result<(), Failure> {
+fn run_under_sudo(ending: Ending, id: u64, args: &EndArgs) -> Result<(), Failure> {
+    let server = args.server.name()?;
+    // Under sudo's `use_pty`, a command whose output is a pipe cannot read the terminal. The token binds the answer.
+    ask(ending, &format!("session {id} as root"))?;
     let finished = Command::new("sudo")
-        .args([qd_pane::executable().as_str(), "db", ending.as_str(), "--print-record"])
+        .arg(qd_pane::executable())
+        .args(["db", ending.as_str(), "--yes", "--print-record"])
         .args(args.expect.iter().map(|token| format!("--expect={token}")))
         .args(["--", &args.id])
-        .args(args.server.name()?)
-        .stdin(Stdio::inherit())
+        .args(server)
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| Failure::failed(format!("cannot run sudo: {error}")))?;

@@ -1,10 +1,10 @@
 //! Turns the present verdicts of a server into the incidents that the session announces.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_core::{Severity, Timestamp};
-use qd_database::{connection::Target, model::Snapshot, verdict::Health};
+use qd_database::{connection::Target, error::Reading, model::Snapshot, verdict::Health};
 use qd_diagnosis::{Entity, EntityKind};
 use qd_pane::incident::Incident;
 
@@ -28,16 +28,27 @@ struct AlertState {
 #[derive(Default)]
 pub(super) struct Alerts(Mutex<AlertState>);
 
-/// Returns the names under which other panes report the same outage.
-fn keys(target: &Target) -> Vec<String> {
-    let Target::Local(server) = target else {
-        return vec![format!("db {}", target.name())];
-    };
-    let entity = match server.service.strip_prefix("container:") {
+fn service_key(service: &str) -> String {
+    let entity = match service.strip_prefix("container:") {
         Some(container) => Entity::new(EntityKind::Container, container),
-        None => Entity::new(EntityKind::Program, &server.service),
+        None => Entity::new(EntityKind::Program, service),
     };
-    vec![format!("host service {entity}")]
+    format!("host service {entity}")
+}
+
+/// Returns the names under which other panes report the same outage: the server's, and those of the services that wait.
+fn keys(target: &Target, snapshot: &Snapshot) -> Vec<String> {
+    let mut keys = match target {
+        // A program is selected by its port, and reported by its name.
+        Target::Local(server) => BTreeSet::from([service_key(&server.service), service_key(&server.name)]),
+        Target::Named(_) => BTreeSet::from([format!("db {}", target.name())]),
+    };
+    if let Reading::Read(_, sessions) = &snapshot.sessions {
+        let waiters = sessions.iter().filter(|session| session.lock().is_some());
+        let services = waiters.filter_map(|session| session.origin.as_ref()?.service.as_deref());
+        keys.extend(BTreeSet::from_iter(services).into_iter().map(service_key));
+    }
+    keys.into_iter().collect()
 }
 
 impl AlertState {
@@ -45,7 +56,6 @@ impl AlertState {
         let open = self.outage.take().filter(|outage| outage.ended.is_none());
         let mut outage = open.unwrap_or_else(|| Incident {
             id: format!("db-{}", snapshot.time.0),
-            keys: keys(target),
             is_outage: true,
             severity: Severity::Error,
             subject: target.name(),
@@ -53,6 +63,7 @@ impl AlertState {
             began_earlier: self.time == Timestamp::default(),
             ..Incident::default()
         });
+        outage.keys = keys(target, snapshot);
         let verdict = &snapshot.verdict;
         outage.summary = format!("{}: {}", target.name(), verdict.headline);
         let rule = verdict.faults.first().map(|fault| fault.condition.rule.as_str());

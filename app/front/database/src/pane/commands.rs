@@ -2,10 +2,9 @@
 
 use qd_core::supervise::PendingReply;
 use qd_database::{
-    DatabaseError,
     connection::Target,
     control::{self, EndOutcome, EndRequest, Ending},
-    model::{Product, Session},
+    model::Session,
     monitor::{Reply, needs_root},
 };
 use qd_kit::{Confirm, Context, PaneEvent, line};
@@ -19,6 +18,7 @@ use super::{
     item::{Item, SessionRef},
     view::{DatabaseView, SESSIONS},
 };
+use crate::cli::rights_advice;
 
 /// A command whose reply has not arrived yet.
 pub(super) enum PendingCommand {
@@ -40,15 +40,16 @@ fn command_pane(title: &str, uses_sudo: bool, arguments: &[&str]) -> PaneSpec {
     spec
 }
 
-/// Describes the pane that repeats a request under sudo. The command asks again, with what it sees itself.
+/// Describes the pane that repeats a request under sudo. The command asks again, since a pane can be rerun.
 pub(super) fn sudo_pane(request: &EndRequest, service: &str) -> PaneSpec {
     let verb = request.ending.as_str();
     let id = request.id.to_string();
     let expect = format!("--expect={}", request.token());
     command_pane(
         &format!("{verb} session {id}"),
-        true,
-        &[verb, &expect, "--", &id, service],
+        // The command starts sudo itself, so that it can record the result as this user.
+        false,
+        &[verb, "--sudo", &expect, "--", &id, service],
     )
 }
 
@@ -166,18 +167,10 @@ impl DatabaseView {
             Reply::Ended(Err(error)) => Err(format!(
                 "cannot {verb} session {}: {error}{}",
                 request.id,
-                self.rights_advice(&error)
+                self.source.target().map_or("", |target| rights_advice(target, &error))
             )),
             Reply::NeedsSudo | Reply::Plan(_) => Err(format!("cannot {verb} session {} from this pane", request.id)),
         });
-    }
-
-    fn rights_advice(&self, error: &DatabaseError) -> &'static str {
-        match self.product {
-            _ if !control::is_permission_error(error) => "",
-            Product::MySql | Product::MariaDb => "; use a login with the privilege to end other users' connections",
-            Product::Postgres | Product::PgBouncer => "; use a login with pg_signal_backend, or a superuser",
-        }
     }
 
     pub(super) fn show_plan(&self, id: u64, reply: Reply, cx: &mut Context<Self>) {
@@ -210,7 +203,10 @@ impl DatabaseView {
         };
         let database = selected.filter(|name| !name.is_empty()).or(self.tables_database());
         let flag = database.map(|name| format!("--database={name}"));
-        let arguments = Vec::from_iter(["client"].into_iter().chain(flag.as_deref()).chain(["--", &server]));
+        // To the command, a name alone means that the user has chosen the server.
+        let is_unchosen = !target.may_use_credentials();
+        let flags = is_unchosen.then_some("--local").into_iter().chain(flag.as_deref());
+        let arguments = Vec::from_iter(["client"].into_iter().chain(flags).chain(["--", &server]));
         let mut spec = command_pane(&format!("client \u{25b8} {}", target.name()), uses_sudo, &arguments);
         // It shows the tables' contents.
         spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());

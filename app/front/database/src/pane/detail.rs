@@ -7,10 +7,11 @@ use qd_pane::view::known_fields;
 use qd_ui::Role;
 
 use super::{
-    item::{Group, Item, SessionRef, cell_text, client_name, seconds_text},
-    lists::{OTHER_STATEMENTS, growth_text, kind_name},
+    item::{Group, Item, SessionRef, cell_text, seconds_text},
+    lists::{OTHER_STATEMENTS, kind_name},
     sessions::count_clients,
 };
+use crate::cli::growth_text;
 
 const MAX_LISTED_SESSIONS: usize = 20;
 
@@ -41,7 +42,7 @@ fn statement_lines(text: &str) -> Vec<Line> {
 fn one_line(session: &Session) -> String {
     let state = session.state_label();
     let age = seconds_text(session.seconds);
-    let text = format!("{} {}, {state}, {age}", session.id, client_name(session));
+    let text = format!("{} {}, {state}, {age}", session.id, session.client_name());
     match session.statement.as_str() {
         "" => text,
         statement => format!("{text}: {}", cell_text(statement)),
@@ -99,7 +100,7 @@ fn session_detail(shown: &SessionRef, shows_literals: bool) -> Detail {
 
     let process = session.origin.as_ref().and_then(|origin| origin.process.as_ref());
     lines.extend(known_fields([
-        ("client", Some(client_name(session).to_owned())),
+        ("client", Some(session.client_name().to_owned())),
         ("process", process.map(ToString::to_string)),
         ("application", non_empty(&session.client.label)),
         ("address", non_empty(&session.client.address)),
@@ -128,7 +129,7 @@ fn group_detail(group: &Group) -> Detail {
     lines.extend(known_fields([
         ("state", Some(first.state_label())),
         ("wait", non_empty(&first.wait)),
-        ("client", Some(client_name(first).to_owned())),
+        ("client", Some(first.client_name().to_owned())),
     ]));
     let sessions = group.indexes.iter().map(|index| &group.all[*index]);
     let entries = sessions.map(|session| format!("{}, for {}", session.id, seconds_text(session.seconds)));

@@ -35,9 +35,7 @@ impl SessionHooks for DatabaseView {
 
     /// Keeps the verdict in the frame of a folded pane current, and stops the costly readings of a hidden one.
     fn poll_events(&mut self, cx: &mut Context<Self>) {
-        if !self.source.is_past() && cx.time().is_none() {
-            self.receive(cx);
-        }
+        self.receive(cx);
         if self.updated_at.elapsed() > HIDDEN_AFTER {
             self.source.show(MonitorView::Sessions);
         }

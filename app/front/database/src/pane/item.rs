@@ -76,15 +76,6 @@ impl Item {
     }
 }
 
-/// Returns the service or host of a session's client, or else the name that it gave itself.
-pub(super) fn client_name(session: &Session) -> &str {
-    let name = session.origin.as_ref().map(|origin| &origin.name);
-    match name.unwrap_or(&session.client.label).as_str() {
-        "" => "(server)",
-        name => name,
-    }
-}
-
 /// Formats seconds in at most six characters, with a fraction only below one second.
 pub(super) fn seconds_text(seconds: f64) -> String {
     match Duration::try_from_secs_f64(seconds).unwrap_or_default() {

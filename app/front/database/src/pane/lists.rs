@@ -12,6 +12,7 @@ use qd_pane::view::age_text;
 use qd_ui::Role;
 
 use super::item::{Item, cell_text, seconds_text};
+use crate::cli::growth_text;
 
 pub(super) const STATEMENT_COLUMNS: &[Column] = &[
     Column::new("load", 6, Number, "the mean number of sessions that run it").descending(),
@@ -97,14 +98,6 @@ fn short_count(count: u64) -> String {
     match count {
         ..10_000 => count.to_string(),
         _ => format::rate(count as f64),
-    }
-}
-
-pub(super) fn growth_text(bytes_per_second: f64) -> String {
-    match Bytes(bytes_per_second.abs().round() as u64) {
-        Bytes(0) => "0".to_owned(),
-        size if bytes_per_second < 0.0 => format!("-{size}/s"),
-        size => format!("+{size}/s"),
     }
 }
 

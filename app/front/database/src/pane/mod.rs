@@ -56,13 +56,23 @@ pub(crate) const KIND: PaneKind = {
 
 /// The text that the session puts in place of a password, before it stores a pane's options or opens the pane.
 const PASSWORD_MASK: &str = "***";
+const PASSWORD_REFUSAL: &str =
+    "`url` must not contain a password: the pane asks for it, or put it in .pgpass or .my.cnf";
+
+fn parse_public_url(url: &str) -> Result<Login, Refused> {
+    let public = Login::url_without_password(url).map_err(refused)?;
+    if public != url.trim().trim_end_matches(['?', '&']) {
+        return Err(PASSWORD_REFUSAL.into());
+    }
+    Login::parse(url).map_err(refused)
+}
 
 /// Returns the server that the options name, if they name one.
 fn named_target(spec: &PaneSpec) -> Result<Option<Target>, Refused> {
     let url = option(spec, "url");
     let service = option(spec, "service");
     if url.or(service).is_some_and(|name| name.contains(PASSWORD_MASK)) {
-        return Err("`url` must not contain a password: the pane asks for it, or put it in .pgpass or .my.cnf".into());
+        return Err(PASSWORD_REFUSAL.into());
     }
     // No user has chosen a companion's server, and any process can take a server's name.
     let is_companion = Role::from_spec(spec).is_some();
@@ -70,7 +80,7 @@ fn named_target(spec: &PaneSpec) -> Result<Option<Target>, Refused> {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err("`url` and `service` cannot be set together".into()),
         (Some(_), None) if is_companion => Err("a companion pane cannot have a `url`".into()),
-        (Some(url), None) => Ok(Some(Target::Named(Login::parse(url).map_err(refused)?))),
+        (Some(url), None) => Ok(Some(Target::Named(parse_public_url(url)?))),
         (None, Some(service)) if service.contains("://") => {
             Err("invalid `service` option: expected the name or port of a local server; use `url` for a URL".into())
         }

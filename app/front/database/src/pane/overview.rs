@@ -17,7 +17,6 @@ use super::{
     item::{Item, seconds_text},
     problems::{self, Paragraph, product_name},
     queue::QueueRole,
-    sessions::state_name,
     view::{DatabaseView, REPLICATION, SESSIONS, STATEMENTS, TABLES},
 };
 
@@ -200,7 +199,7 @@ impl DatabaseView {
         };
         let past_idle: usize = self.snapshot().idle.iter().map(|entry| entry.count as usize).sum();
         let counts = ["waiting", "active", "idle in transaction", "idle"].map(|state| {
-            let listed = sessions.iter().filter(|session| state_name(session) == state).count();
+            let listed = sessions.iter().filter(|session| session.state_name() == state).count();
             (state, listed + if state == "idle" { past_idle } else { 0 })
         });
         let parts = counts.into_iter().filter(|(_, count)| *count > 0);

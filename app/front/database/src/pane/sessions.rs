@@ -13,7 +13,7 @@ use qd_kit::{Column, Row};
 use qd_ui::Role;
 
 use super::{
-    item::{Group, Item, SessionRef, cell_text, client_name, seconds_text},
+    item::{Group, Item, SessionRef, cell_text, seconds_text},
     queue::{LockQueues, QueueRole},
 };
 
@@ -66,19 +66,6 @@ pub(super) fn row_key(session: &Session) -> String {
     session.id.to_string()
 }
 
-/// Returns the value of the filter field `state`.
-pub(super) fn state_name(session: &Session) -> &'static str {
-    if session.lock().is_some() {
-        "waiting"
-    } else if session.is_active {
-        "active"
-    } else if session.is_idle_in_transaction() {
-        "idle in transaction"
-    } else {
-        "idle"
-    }
-}
-
 fn state_text(session: &Session) -> String {
     match session.progress.as_ref().filter(|_| session.lock().is_none()) {
         Some(progress) => match progress.fraction {
@@ -111,7 +98,7 @@ fn mark(role: QueueRole) -> (&'static str, Role) {
 
 /// Appends the cells from the user to the statement.
 fn with_activity(row: Row<Item>, session: &Session, statement: &str) -> Row<Item> {
-    let state_role = match state_name(session) {
+    let state_role = match session.state_name() {
         "waiting" | "idle in transaction" => Role::TextWarn,
         "idle" => Role::TextDim,
         _ => Role::Text,
@@ -120,7 +107,7 @@ fn with_activity(row: Row<Item>, session: &Session, statement: &str) -> Row<Item
     let wait = if session.is_active { &session.wait } else { "" };
     row.text(&session.user)
         .text(&session.database)
-        .cell(state_text(session), state_name(session))
+        .cell(state_text(session), session.state_name())
         .accent(state_role)
         .text(wait)
         .value(Some(session.seconds), seconds_text)
@@ -147,7 +134,7 @@ fn idle_row(key: &str, item: Item, prefix: &str, client: String, text: String) -
 pub(super) fn count_clients<'a>(sessions: impl Iterator<Item = &'a Session>) -> Vec<IdleCount> {
     let mut counts = BTreeMap::<&str, u32>::new();
     for session in sessions {
-        *counts.entry(client_name(session)).or_default() += 1;
+        *counts.entry(session.client_name()).or_default() += 1;
     }
     let mut counts = Vec::from_iter(counts.into_iter().map(|(client, count)| IdleCount {
         client: client.to_owned(),
@@ -172,7 +159,7 @@ fn idle_summary_row(item: Item, prefix: &str, counts: &[IdleCount]) -> Row<Item>
 /// Returns the key that the equal waiters behind one session share.
 fn waiters_key(parent: Option<u64>, session: &Session) -> String {
     let mut hasher = DefaultHasher::new();
-    let client = (client_name(session), &session.user, &session.database);
+    let client = (session.client_name(), &session.user, &session.database);
     (parent, client, session.state_label(), &session.statement).hash(&mut hasher);
     format!("waiters {:x}", hasher.finish())
 }
@@ -279,7 +266,7 @@ impl SessionRows<'_> {
         let mut indexes = Vec::from_iter((0..self.queues.sessions.len()).filter(|index| !queued.contains(index)));
         indexes.sort_by_cached_key(|index| {
             let session = self.session(*index);
-            let client = is_idle(session).then(|| client_name(session));
+            let client = is_idle(session).then(|| session.client_name());
             let millis = if client.is_some() { 0.0 } else { session.seconds * 1e3 };
             (!session.is_active, client, Reverse(millis as u64), session.id)
         });
@@ -317,7 +304,7 @@ impl SessionRows<'_> {
         };
         let row = Row::new(&*group.key, Item::Group(group.clone()))
             .text(format!("{prefix}{}", if group.is_unfolded { UNFOLDED } else { FOLDED }))
-            .text(format!("{} \u{d7} {}", group.indexes.len(), client_name(longest)));
+            .text(format!("{} \u{d7} {}", group.indexes.len(), longest.client_name()));
         rows.push(with_activity(row, longest, longest.statement.as_str()));
         self.push_members(&group, &" ".repeat(qd_ui::width(&prefix)), rows);
     }
@@ -343,7 +330,7 @@ impl SessionRows<'_> {
             .role(if is_idle(session) { Role::TextDim } else { Role::Text })
             .cell(format!("{prefix}{}", session.id), session.id)
             .accent(role)
-            .text(client_name(session));
+            .text(session.client_name());
         let literals = session.literal_text.as_deref().filter(|_| self.shows_literals);
         with_activity(row, session, literals.unwrap_or(session.statement.as_str()))
     }

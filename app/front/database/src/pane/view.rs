@@ -21,7 +21,7 @@ use super::{
     alerts::Alerts,
     commands::PendingCommand,
     detail,
-    item::{Item, client_name},
+    item::Item,
     lists, problems,
     queue::LockQueues,
     sessions::{self, SessionRows},
@@ -58,8 +58,6 @@ pub(super) struct DatabaseView {
     pub(super) product: Product,
     /// Changes whenever the rows or the details do.
     pub(super) version: u64,
-    /// The time cursor that the source has been given.
-    time: Option<Timestamp>,
     pub(super) cursor: SessionCursor,
     /// The keys of the groups of sessions that the user has unfolded.
     pub(super) unfolded: HashSet<Arc<str>>,
@@ -119,7 +117,6 @@ impl DatabaseView {
             tabs: tabs(product),
             product,
             version: 0,
-            time: None,
             cursor: SessionCursor::default(),
             unfolded: HashSet::new(),
             database,
@@ -160,8 +157,9 @@ impl DatabaseView {
 
     /// Takes the snapshot at the time cursor.
     pub(super) fn receive(&mut self, cx: &Context<Self>) {
-        if std::mem::replace(&mut self.time, cx.time()) != self.time {
-            self.source.set_time(self.time);
+        let time = cx.time();
+        if time != self.source.time() {
+            self.source.set_time(time);
             self.cursor.has_moved = false;
         }
         let previous = std::mem::replace(&mut self.data, self.source.data());
@@ -367,7 +365,7 @@ impl View for DatabaseView {
             Item::Table(table) => ("table", table.schema.as_str()),
             Item::Database(name) => ("database", name.as_str()),
             item => match item.typical_session() {
-                Some(session) => ("client", client_name(session)),
+                Some(session) => ("client", session.client_name()),
                 None => ("state", "idle"),
             },
         };

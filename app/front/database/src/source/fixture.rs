@@ -52,6 +52,7 @@ impl Source {
         };
         Self {
             origin: Origin::Fixture(Box::new(fixture)),
+            time: None,
             loader: None,
             loads: PendingLoads::default(),
             wake: Arc::new(|| {}),

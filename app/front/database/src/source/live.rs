@@ -35,6 +35,8 @@ struct Member {
     id: u64,
     outlet: Arc<Outlet>,
     view: View,
+    /// The server, with this pane's right to the user's credentials.
+    target: Target,
 }
 
 /// Records each sample and event once, however many panes show the server.
@@ -90,6 +92,7 @@ impl Observer for Panes {
 struct SharedMonitor {
     handle: EngineGuard<Monitor>,
     panes: Arc<Panes>,
+    login: WatchCell<Target>,
     views: WatchCell<Vec<View>>,
     history: Arc<Mutex<History>>,
 }
@@ -98,26 +101,38 @@ struct SharedMonitor {
 #[derive(Default)]
 struct Monitors(Mutex<Vec<Weak<SharedMonitor>>>);
 
+/// Returns a server's names in the history. The key must outlast a restart.
 fn server_name(target: &Target) -> ServerName {
+    let socket = match target {
+        // A program without a port may be named by its pid. Containers can have the same paths.
+        Target::Local(server) if server.tcp.is_none() && !server.service.starts_with("container:") => {
+            server.socket_paths.first()
+        }
+        _ => None,
+    };
     ServerName {
-        key: service_name(target),
+        key: socket.cloned().unwrap_or_else(|| service_name(target)),
         shown: target.name(),
     }
 }
 
-/// Returns whether two targets are one server with one login. A local one may have been restarted between them.
+/// Returns whether two targets can share a monitor. A local server may have been restarted between them.
 fn is_same_server(first: &Target, second: &Target) -> bool {
     match (first, second) {
-        (Target::Local(first), Target::Local(second)) => {
-            let has_same_login = first.uid == second.uid && first.may_use_credentials == second.may_use_credentials;
-            first.service == second.service && has_same_login
-        }
+        (Target::Local(first), Target::Local(second)) => first.service == second.service && first.uid == second.uid,
         _ => first == second,
     }
 }
 
+/// Returns the login that replaces the current one. Credentials are used while a pane that the user has chosen is open.
+fn next_login<'a>(current: &Target, wanted: impl Iterator<Item = &'a Target>) -> Option<&'a Target> {
+    let best = wanted.max_by_key(|target| target.may_use_credentials())?;
+    (best.may_use_credentials() != current.may_use_credentials()).then_some(best)
+}
+
 impl SharedMonitor {
     fn start(links: &PaneLinks, target: Target, first: Member) -> Result<Self, Refused> {
+        let login = WatchCell::new(target.clone());
         let views = WatchCell::new(Vec::new());
         let history = Arc::<Mutex<History>>::default();
         let panes = Arc::new(Panes {
@@ -127,7 +142,7 @@ impl SharedMonitor {
         });
         let config = MonitorConfig {
             name: server_name(&target),
-            target,
+            target: login.clone(),
             views: views.clone(),
             history: Arc::clone(&history),
             observer: Arc::<Panes>::clone(&panes),
@@ -139,18 +154,22 @@ impl SharedMonitor {
         Ok(Self {
             handle: EngineGuard::new(handle, Arc::clone(&links.wake), stop_timeout),
             panes,
+            login,
             views,
             history,
         })
     }
 
-    /// Changes the list of panes, and passes their views to the monitor.
+    /// Changes the list of panes, and passes their views and login to the monitor.
     fn update_members(&self, change: impl FnOnce(&mut Vec<Member>)) {
         let mut members = self.panes.members.lock();
         change(&mut members);
         let views = Vec::from_iter(members.iter().map(|member| member.view.clone()));
         if *self.views.load() != views {
             self.views.publish(views);
+        }
+        if let Some(login) = next_login(&self.login.load(), members.iter().map(|member| &member.target)) {
+            self.login.publish(login.clone());
         }
     }
 }
@@ -169,6 +188,7 @@ pub(super) struct LiveSource {
     monitor: Arc<SharedMonitor>,
     /// Identifies this pane. Its outlet does not, since a pane that is opened anew has that of the old one.
     id: u64,
+    target: Target,
     links: PaneLinks,
 }
 
@@ -195,6 +215,7 @@ impl LiveSource {
             id,
             outlet: Arc::clone(&links.outlet),
             view: View::Sessions,
+            target: target.clone(),
         };
         let mut running = links.monitors.0.lock();
         running.retain(|monitor| monitor.strong_count() > 0);
@@ -205,17 +226,22 @@ impl LiveSource {
                 monitor
             }
             None => {
-                let monitor = Arc::new(SharedMonitor::start(&links, target, member)?);
+                let monitor = Arc::new(SharedMonitor::start(&links, target.clone(), member)?);
                 running.push(Arc::downgrade(&monitor));
                 monitor
             }
         };
         drop(running);
-        Ok(Self { monitor, id, links })
+        Ok(Self {
+            monitor,
+            id,
+            target,
+            links,
+        })
     }
 
     pub(super) fn target(&self) -> &Target {
-        &self.monitor.panes.target
+        &self.target
     }
 
     pub(super) fn handle(&self) -> &EngineHandle<Monitor> {
@@ -249,7 +275,7 @@ impl LiveSource {
     pub(super) fn history_reader(&self) -> impl Fn(Timestamp) -> (Past, Option<Duration>) + Send + use<> {
         let history = self.history();
         let outlet = Arc::clone(&self.links.outlet);
-        let name = server_name(self.target());
+        let name = server_name(&self.monitor.panes.target);
         move |at| {
             let now = outlet.bus().clock().now().wall;
             let mut past = Past::from_history(Arc::clone(&history), at);
@@ -277,5 +303,31 @@ impl Drop for LiveSource {
                 members.retain(|member| member.id != self.id);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qd_database::connection::LocalServer;
+
+    use super::*;
+
+    fn local(uid: u32, may_use_credentials: bool) -> Target {
+        Target::Local(LocalServer {
+            service: "port 5432".to_owned(),
+            uid: Some(uid),
+            may_use_credentials,
+            ..LocalServer::default()
+        })
+    }
+
+    #[test]
+    fn a_companion_shares_the_login_of_a_chosen_pane_while_that_is_open() {
+        let companion = local(105, false);
+        let chosen = local(105, true);
+        assert!(is_same_server(&companion, &chosen) && !is_same_server(&local(1000, false), &chosen));
+        assert_eq!(next_login(&companion, [&chosen, &companion].into_iter()), Some(&chosen));
+        assert_eq!(next_login(&chosen, [&chosen, &companion].into_iter()), None);
+        assert_eq!(next_login(&chosen, [&companion].into_iter()), Some(&companion));
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct ServerData {
 }
 
 enum Origin {
-    Live(LiveSource),
+    Live(Box<LiveSource>),
     Replay(Recording, ServerChoice),
     #[cfg(test)]
     Fixture(Box<fixture::Fixture>),
@@ -44,6 +44,8 @@ enum Origin {
 /// is on, and moves between them by itself. No method blocks.
 pub(crate) struct Source {
     origin: Origin,
+    /// The last argument of [`Source::set_time`].
+    time: Option<Timestamp>,
     /// The loader of the past, while a time is chosen.
     loader: Option<HistoryLoader<Past>>,
     loads: PendingLoads,
@@ -53,7 +55,10 @@ pub(crate) struct Source {
 impl Source {
     /// Attaches to a server. Panes of one session share its monitor. New data and replies wake the session.
     pub(crate) fn attach(context: &OpenContext<'_>, target: Target) -> Result<Self, Refused> {
-        Ok(Self::new(context, Origin::Live(LiveSource::open(context, target)?)))
+        Ok(Self::new(
+            context,
+            Origin::Live(Box::new(LiveSource::open(context, target)?)),
+        ))
     }
 
     /// Opens the recording of [`OpenContext::replay`], on the server that the recorded pane's title names.
@@ -65,6 +70,7 @@ impl Source {
     fn new(context: &OpenContext<'_>, origin: Origin) -> Self {
         let mut source = Self {
             origin,
+            time: None,
             loader: None,
             loads: PendingLoads::clone(context.loads),
             wake: Arc::clone(&context.wake),
@@ -105,7 +111,7 @@ impl Source {
 
     /// Attaches with another login, such as one with a password that the user has typed.
     pub(crate) fn log_in(&mut self, target: Target) -> Result<(), Refused> {
-        self.origin = Origin::Live(self.require_present()?.with_target(target)?);
+        self.origin = Origin::Live(Box::new(self.require_present()?.with_target(target)?));
         Ok(())
     }
 
@@ -117,8 +123,14 @@ impl Source {
         }
     }
 
+    /// Returns the time cursor that it has been given.
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        self.time
+    }
+
     /// Moves to a time in the past, or back to live data. The past is loaded in the background.
     pub(crate) fn set_time(&mut self, at: Option<Timestamp>) {
+        self.time = at;
         let Some(at) = at.or(self.end_of_recording()) else {
             self.loader = None;
             return;

@@ -15,6 +15,8 @@ use crate::recording::STREAM;
 
 /// The time before the cursor that is read from a recording, for the chart of the load.
 const LOAD_PERIOD: Duration = Duration::from_secs(600);
+/// No earlier segment is read once the entries take this much memory.
+const MAX_READ_BYTES: usize = 64 << 20;
 const NO_SAMPLE: &str = "The server was not sampled at this time.";
 
 /// The way to choose among the servers of a recording.
@@ -22,7 +24,7 @@ const NO_SAMPLE: &str = "The server was not sampled at this time.";
 pub(super) enum ServerChoice {
     /// The one with this [`ServerName::key`].
     Key(String),
-    /// The one that this title of a pane names, or else any.
+    /// The one that this title of a pane names. The tab that a replay adds for the stream names none, and gets any.
     Title(String),
 }
 
@@ -31,12 +33,18 @@ impl ServerChoice {
         match self {
             Self::Key(key) => servers.find(|server| server.key == *key),
             // The key keeps the choice the same while the cursor moves.
-            Self::Title(title) => servers.max_by_key(|server| {
-                let matched = title.contains(&server.shown).then_some(server.shown.len());
-                (matched, &server.key)
-            }),
+            Self::Title(title) if title == STREAM.name => servers.max_by_key(|server| &server.key),
+            Self::Title(title) => servers
+                .filter(|server| is_named_in(title, &server.shown))
+                .max_by_key(|server| (server.shown.len(), &server.key)),
         }
     }
+}
+
+/// Returns whether a part of a title is the name, and not another that only contains it.
+fn is_named_in(title: &str, name: &str) -> bool {
+    let mut rests = title.split(" \u{25b8} ").filter_map(|part| part.strip_prefix(name));
+    rests.any(|rest| rest.is_empty() || rest.starts_with(' '))
 }
 
 /// The state at a time, with the history that leads up to it.
@@ -50,20 +58,27 @@ pub(super) struct Past {
     pub(super) history: Arc<Mutex<History>>,
 }
 
-/// Returns the recorded entries of all servers that lead up to a time.
-fn read_entries(recording: &Recording, at: Timestamp) -> Result<Vec<Entry>, Box<dyn Error>> {
+/// Returns the recorded entries of all servers that lead up to a time. Beyond `max_bytes`, the oldest are left out.
+fn read_entries(recording: &Recording, at: Timestamp, max_bytes: usize) -> Result<Vec<Entry>, Box<dyn Error>> {
     let reader = recording.open()?;
     let start = at.before(LOAD_PERIOD + SEGMENT_PERIOD);
     let mut segments = reader.stream_segments(STREAM.name)?;
     segments.retain(|segment| segment.last >= start && segment.first <= at);
     let mut entries = Vec::new();
-    for segment in &segments {
-        for (time, bytes) in reader.stream_entries(segment)? {
+    let mut total_bytes = 0;
+    for segment in segments.iter().rev() {
+        for (time, bytes) in reader.stream_entries(segment)?.into_iter().rev() {
             if time <= at {
-                entries.push(Entry::parse(time, bytes)?);
+                let entry = Entry::parse(time, bytes)?;
+                total_bytes += entry.memory_bytes();
+                entries.push(entry);
             }
         }
+        if total_bytes >= max_bytes {
+            break;
+        }
     }
+    entries.reverse();
     Ok(entries)
 }
 
@@ -80,8 +95,9 @@ impl Past {
     }
 
     pub(super) fn from_history(history: Arc<Mutex<History>>, at: Timestamp) -> Self {
-        let found = history.lock().at(at);
-        let (snapshot, notice) = match found {
+        // Drawing takes the same lock.
+        let excerpt = history.lock().excerpt(at);
+        let (snapshot, notice) = match excerpt.at(at) {
             Ok(Some(snapshot)) => (Some(snapshot), None),
             Ok(None) => (None, Some(NO_SAMPLE.to_owned())),
             Err(error) => (None, Some(format!("cannot load the history: {error}"))),
@@ -98,7 +114,7 @@ impl Past {
     }
 
     pub(super) fn from_recording(recording: &Recording, choice: &ServerChoice, at: Timestamp) -> Self {
-        let entries = match read_entries(recording, at) {
+        let entries = match read_entries(recording, at, MAX_READ_BYTES) {
             Ok(entries) => entries,
             Err(error) => return Self::from_notice(format!("cannot load the history: {error}")),
         };
@@ -179,6 +195,34 @@ mod tests {
             writer: Some(Arc::new(recorder)),
             end: None,
         }
+    }
+
+    #[test]
+    fn a_title_gets_no_other_server() {
+        let servers = ["orders", "orders-new"].map(|name| ServerName {
+            key: name.to_owned(),
+            shown: name.to_owned(),
+        });
+        for (title, expected) in [
+            ("store \u{25b8} orders \u{25b8} shop", Some("orders")),
+            ("store \u{25b8} orders-old", None),
+            ("store \u{25b8} billing", None),
+            ("db", Some("orders-new")),
+        ] {
+            let chosen = ServerChoice::Title(title.to_owned()).choose(servers.iter());
+            assert_eq!(chosen.map(|server| server.key.as_str()), expected, "{title}");
+        }
+    }
+
+    #[test]
+    fn the_newest_entries_are_read_within_the_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = qd_kit::now().at.before(Duration::from_secs(300));
+        let recording = record(&dir.path().join("session.db"), start);
+        let end = start.after(Duration::from_secs(180));
+        let [all, newest] = [MAX_READ_BYTES, 1].map(|max_bytes| read_entries(&recording, end, max_bytes).unwrap());
+        assert!(newest.len() < all.len() / 2 && newest[0].keyframe_server().is_some());
+        assert_eq!(newest.last().unwrap().bytes, all.last().unwrap().bytes);
     }
 
     #[test]

@@ -10,7 +10,12 @@ mod settings;
 mod tests;
 mod url;
 
-use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
+use std::{
+    fmt,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use qd_inspect::ProcessDir;
@@ -162,6 +167,37 @@ impl Login {
         url::parse(url).map(|_| url::without_password(url))
     }
 
+    /// Returns a URL with this login's TLS settings, for a process that has other variables and another directory.
+    ///
+    /// A mode that the user has not chosen is left out, since it depends on whether that process has a password.
+    pub fn url_with_tls_settings(&self, url: &str) -> String {
+        let tls = &self.tls;
+        let is_postgres = !is_mysql(self.product);
+        let (mode, [mode_name, ca_name, certificate_name, key_name]) = if is_postgres {
+            (
+                tls.mode.map(TlsMode::as_postgres),
+                ["sslmode", "sslrootcert", "sslcert", "sslkey"],
+            )
+        } else {
+            (
+                tls.mode.map(TlsMode::as_mysql),
+                ["ssl-mode", "ssl-ca", "ssl-cert", "ssl-key"],
+            )
+        };
+        // Without it, `~/.postgresql/root.crt` would apply.
+        let system_roots = (is_postgres && tls.mode == Some(TlsMode::VerifyFull)).then(|| "system".to_owned());
+        let requires_binding = self.channel_binding == ChannelBinding::Require;
+        let parameters = [
+            (mode_name, mode.map(str::to_owned)),
+            (ca_name, tls.ca.as_deref().map(encode_absolute_path).or(system_roots)),
+            (certificate_name, tls.certificate.as_deref().map(encode_absolute_path)),
+            (key_name, tls.key.as_deref().map(encode_absolute_path)),
+            ("channel_binding", requires_binding.then(|| "require".to_owned())),
+        ];
+        let set = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        url::with_parameters(url, &Vec::from_iter(set))
+    }
+
     /// Replaces its passwords with one that the user has typed.
     #[must_use]
     pub fn with_password(mut self, password: &str) -> Self {
@@ -309,6 +345,11 @@ impl fmt::Debug for Login {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Login({self})")
     }
+}
+
+fn encode_absolute_path(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    utf8_percent_encode(&path.to_string_lossy(), RESERVED_IN_PATH).to_string()
 }
 
 /// Returns the user that a local server admits without a password.

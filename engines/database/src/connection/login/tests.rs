@@ -357,3 +357,30 @@ fn chosen_mysql_gets_only_credentials_for_its_address() {
     }
     assert_eq!(local(&in_container(server), &file("")), "owner -");
 }
+
+#[test]
+fn a_url_carries_the_tls_settings_of_the_variables_to_another_process() {
+    for (url, variables, expected) in [
+        ("postgres://web@db/shop", "", "postgres://web@db/shop"),
+        (
+            "postgres://web@db?connect_timeout=3&sslmode=verify-ca",
+            "PGSSLMODE=disable PGSSLROOTCERT=/etc/a&b.pem PGSSLCERT=~/web.pem PGCHANNELBINDING=require",
+            "postgres://web@db?connect_timeout=3&sslmode=verify-ca&sslrootcert=/etc/a%26b.pem\
+             &sslcert=/home/ann/web.pem&channel_binding=require",
+        ),
+        (
+            "postgres://web@db",
+            "PGSSLROOTCERT=system",
+            "postgres://web@db?sslmode=verify-full&sslrootcert=system",
+        ),
+        (
+            "mysql://web@db?sslca=/ca.pem",
+            "",
+            "mysql://web@db?ssl-mode=VERIFY_CA&ssl-ca=/ca.pem",
+        ),
+    ] {
+        let login = Login::parse_in(url, &Recorded::new(variables)).unwrap();
+        assert_eq!(login.url_with_tls_settings(url), expected);
+        assert_eq!(Login::parse_in(expected, &Recorded::new("")).unwrap(), login);
+    }
+}

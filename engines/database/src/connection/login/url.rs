@@ -79,6 +79,21 @@ pub(super) fn without_password(url: &str) -> String {
     public
 }
 
+/// Returns a URL with these encoded parameters, in place of its own ones of the same meaning.
+pub(super) fn with_parameters(url: &str, added: &[(&str, String)]) -> String {
+    let (start, query) = url.split_once('?').unwrap_or((url, ""));
+    let is_kept = |parameter: &&str| {
+        let name = parameter.split_once('=').map(|(name, _)| mysql::option_name(name));
+        name.is_some_and(|name| added.iter().all(|(own, _)| mysql::option_name(own) != name))
+    };
+    let mut parameters = Vec::from_iter(query.split('&').filter(is_kept).map(str::to_owned));
+    parameters.extend(added.iter().map(|(name, value)| format!("{name}={value}")));
+    if parameters.is_empty() {
+        return start.to_owned();
+    }
+    format!("{start}?{}", parameters.join("&"))
+}
+
 /// Returns the decoded host and the port. Either may be empty.
 fn split_address(address: &str) -> Result<(String, &str), LoginError> {
     if address.contains(',') {

@@ -156,6 +156,8 @@ impl WorkLogs {
             let log = ProxyLog::new(None, Arc::from(settings.files));
             found.add_syslog(machine, &[proxy], &syslog, Some(&log));
         }
+        // The first logs get most of the time, and syslog is large and rarely has work.
+        found.logs.sort_by_key(|log| log.syslog.is_some());
         found
     }
 

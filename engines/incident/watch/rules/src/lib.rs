@@ -27,7 +27,6 @@ mod observer;
 mod oom;
 mod outage;
 mod processes;
-mod quotes;
 mod regressions;
 pub mod remedy;
 mod reported;
@@ -43,6 +42,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_diagnosis::{Fact, IncidentTracker, Report, Window, diagnose};
 use qd_host_model::{Finding, FindingEvent, Interval, Sample, evidence::Evidence};
+use qd_services::quotes;
 
 use activity::Activities;
 use context::Context;

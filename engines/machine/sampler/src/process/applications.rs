@@ -22,6 +22,8 @@ const MAX_NAMES: usize = 4096;
 const RELEASE_PARENTS: [&str; 3] = ["releases", "versions", "deploys"];
 /// The directories that hold one release, or the files that were built from it.
 const RELEASE_DIRECTORIES: [&str; 6] = ["current", "blue", "green", "bin", "build", "dist"];
+/// The words after which any number is that of a release.
+const RELEASE_WORDS: [&str; 4] = ["release", "version", "deploy", "build"];
 /// The length of an abbreviated commit, and of the shortest number that is a date or a build rather than an index.
 const MIN_BUILD_ID_CHARS: usize = 7;
 
@@ -44,14 +46,16 @@ fn is_version(name: &str) -> bool {
     is_number || is_commit
 }
 
-/// Removes the version from `shop-1.4` or `shop-v41`. The number of `site-2` stays.
+/// Removes the release from `shop-1.4`, `shop_v41`, `shop-blue` or `release-41`. The number of `site-2` stays.
 fn without_version(name: &str) -> &str {
-    let is_release =
-        |suffix: &str| is_version(suffix) && (suffix.contains(['v', '.']) || suffix.len() >= MIN_BUILD_ID_CHARS);
-    let mut dashes = name.match_indices('-').map(|(index, _)| index);
-    &name[..dashes
-        .find(|index| is_release(&name[index + 1..]))
-        .unwrap_or(name.len())]
+    let starts_release = |index: &usize| {
+        let (stem, suffix) = (&name[..*index], &name[index + 1..]);
+        let is_no_index = suffix.contains(['v', '.']) || suffix.len() >= MIN_BUILD_ID_CHARS;
+        let is_numbered = RELEASE_WORDS.iter().any(|word| stem.ends_with(word));
+        RELEASE_DIRECTORIES.contains(&suffix) || is_version(suffix) && (is_no_index || is_numbered)
+    };
+    let mut separators = name.match_indices(['-', '_']).map(|(index, _)| index);
+    &name[..separators.find(starts_release).unwrap_or(name.len())]
 }
 
 impl Origin {
@@ -281,6 +285,9 @@ mod tests {
                 ["-", "-"],
             ),
             (["/opt/shop-1.4.0", "/opt/shop-1.5.0"], ["-", "-"]),
+            (["/srv/shop/release-41", "/srv/shop/release-42"], ["-", "-"]),
+            (["/srv/shop_20260101", "/srv/shop_20260102"], ["-", "-"]),
+            (["/srv/shop-blue", "/srv/shop-green"], ["-", "-"]),
         ] {
             let mut entries = in_directories(&paths);
             let sockets = listeners(&entries);

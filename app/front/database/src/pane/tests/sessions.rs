@@ -139,10 +139,10 @@ fn the_command_under_sudo_expects_the_stamp_that_was_shown() {
     let request = EndRequest::from_session(Ending::Terminate, chain_sessions().last().unwrap());
     let command = sudo_pane(&request, "postgresql@main.service").command.unwrap();
     let expected = format!(
-        "db terminate --expect={} -- 4211 postgresql@main.service",
+        "db terminate --sudo --expect={} -- 4211 postgresql@main.service",
         request.token()
     );
-    assert_eq!((command[0].as_str(), command[2..].join(" ")), ("sudo", expected));
+    assert_eq!(command[1..].join(" "), expected);
 }
 
 #[test]

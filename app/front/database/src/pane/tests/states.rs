@@ -22,6 +22,32 @@ fn the_past_shows_its_own_sessions_and_refuses_changes() {
 }
 
 #[test]
+fn a_folded_pane_returns_from_the_past() {
+    let mut console = locked_console();
+    console.sample(healthy(vec![idle(1, "shop")]));
+    console.time.set(Some(START));
+    console.wait_for("4211");
+    console.time.set(None);
+    console.pane.events();
+    assert!(
+        console.pane.status().starts_with("✓ healthy"),
+        "{}",
+        console.pane.status()
+    );
+}
+
+#[test]
+fn a_pane_that_was_opened_in_the_past_is_drawn_in_the_present() {
+    let mut console = Console::new();
+    console
+        .pane
+        .view
+        .source
+        .set_time(Some(START.before(Duration::from_secs(600))));
+    assert_shows(&console.sample(locked(chain_sessions())), &["✗ 4211 report"]);
+}
+
+#[test]
 fn a_view_that_cannot_be_read_shows_its_cause_and_remedy() {
     let lacks_role = DatabaseError::Unprivileged {
         missing: "pg_read_all_stats".to_owned(),
@@ -68,6 +94,11 @@ fn a_named_server_asks_for_its_password_without_showing_it() {
 fn options_that_could_leak_a_password_are_refused() {
     for (options, message) in [
         (&[("url", "***")][..], "must not contain a password"),
+        (&[("url", "mysql://db/shop?pass=plum")], "must not contain a password"),
+        (
+            &[("url", "postgres://db?pass%77ord=plum")],
+            "must not contain a password",
+        ),
         (&[("url", "postgres://db/shop"), ("companion", "store")], "companion"),
         (&[("service", "postgres://db/shop")], "use `url`"),
     ] {
@@ -86,7 +117,7 @@ fn keys_lead_to_the_clients_service_and_to_psql() {
     assert_eq!(client.args[PaneSpec::RECORD], "false");
     assert_eq!(
         client.command.unwrap()[1..].join(" "),
-        "db client --database=shop -- postgresql@main.service"
+        "db client --local --database=shop -- postgresql@main.service"
     );
 }
 

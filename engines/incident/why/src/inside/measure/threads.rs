@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_database::verdict::commonest;
 use qd_host_model::{Protocol, Socket};
 use qd_inspect::{
     ProcessDir,
@@ -23,7 +24,6 @@ use super::{
     sockets::SocketTable,
 };
 use crate::{
-    frequency::commonest,
     inside::{
         observation::{Activity, Connections, KernelLimit, Observation, Thread},
         servers::{GC_THREADS, RUNTIME_THREADS, is_among},

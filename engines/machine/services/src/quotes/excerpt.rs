@@ -265,7 +265,7 @@ fn choose_words(line: &str, error: &ErrorMessage, max_chars: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gist;
+    use crate::quotes::gist;
 
     #[test]
     fn a_headline_keeps_the_telling_words() {

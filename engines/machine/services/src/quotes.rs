@@ -9,9 +9,10 @@ use qd_redact::Redactor;
 use self::excerpt::{GAP, shorten};
 
 const MAX_GIST_CHARS: usize = 110;
-/// The characters of a program's text in a summary, and in evidence.
-pub(crate) const SHORT_QUOTE: usize = 80;
-pub(crate) const LONG_QUOTE: usize = 240;
+/// The characters of a program's text in a summary.
+pub const SHORT_QUOTE: usize = 80;
+/// The same in evidence.
+pub const LONG_QUOTE: usize = 240;
 const LEVELS: [&str; 12] = [
     "error", "err", "fatal", "crit", "critical", "alert", "emerg", "warn", "warning", "severe", "utc", "uncaught",
 ];
