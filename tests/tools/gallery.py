@@ -2,8 +2,8 @@
 """Retakes the manual's pictures from the binary that QD names. tour.py takes those of the tour, and the animation.
 
 Usage: QD=target/release/qd tests/tools/gallery.py [SCENE…]
-Needs root, tmux, nginx, curl, sshd, faketime, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of
-its own. The VM needs a static busybox and KVM or QEMU, and the guests need libvirt. Both need in GUEST the absolute path of the
+Needs root, tmux, nginx, curl, sshd, faketime, PostgreSQL, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in
+namespaces of its own. The VM needs a static busybox and KVM or QEMU, and the guests need libvirt. Both need in GUEST the absolute path of the
 directory that tests/guest/build fills.
 """
 
@@ -26,11 +26,13 @@ from terminal_image import render
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests"))
+from real.database.serverlib import Postgres  # noqa: E402
 from real.fleet import fleetlib  # noqa: E402
 from real.vm import guestlib  # noqa: E402
 from real.kv import redislib  # noqa: E402
 from real.traffic import trafficlib  # noqa: E402
 from real.why.readme_incident import outage  # noqa: E402
+from real.lib import postgreslib  # noqa: E402
 from real.lib.screen import shell, start  # noqa: E402
 from real.lib.session import QD, Session, enter_home, qd  # noqa: E402
 
@@ -163,6 +165,25 @@ def redis() -> None:
         terminal.wait("redis cannot write: slots")
 
 
+def database() -> None:
+    shell("mount -t tmpfs none /run")
+    server = Postgres.create(postgreslib.debian_programs(), None, 100)
+    server.sql("create table orders as select n as id, n * 10 as total, 'paid' as state from generate_series(1, 1000) n;"
+               "alter table orders owner to app")
+    report, migrate, receipts, *shop = (server.connect(name) for name in ["report", "migrate", "receipts", *["shop"] * 6])
+    receipts.send("select pg_sleep(90);")
+    with console('pane kind="db"') as terminal:
+        terminal.wait("healthy")
+        report.execute("begin; select * from orders where state = 'open';")
+        time.sleep(20)
+        migrate.send("alter table orders add column note text;")
+        for client in shop[:4]:
+            time.sleep(4)
+            client.send("select id, total from orders where id = 7;")
+        terminal.wait("5 sessions wait")
+        time.sleep(20)
+
+
 def logs() -> None:
     began = datetime.now() - timedelta(hours=1)
     shell("mount -t tmpfs none /var/log")
@@ -198,7 +219,7 @@ def fleet() -> None:
 
 
 SCENES: dict[str, Callable[[], None]] = {
-    scene.__name__: scene for scene in (incident, traffic, proxy, kv, etcd, redis, vm, guests, logs, search, fleet)
+    scene.__name__: scene for scene in (incident, traffic, proxy, kv, etcd, redis, database, vm, guests, logs, search, fleet)
 }
 
 

@@ -67,6 +67,9 @@ pub enum DatabaseError {
     /// MySQL lists no table, and may hide some from the login.
     #[error("this login sees no table; it needs SELECT on the databases to list")]
     NoVisibleTables,
+    /// InnoDB's status does not show the latest deadlock.
+    #[error(transparent)]
+    DeadlockUnknown(#[from] crate::views::DeadlockError),
 }
 
 impl From<io::Error> for DatabaseError {

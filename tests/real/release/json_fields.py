@@ -400,7 +400,7 @@ def database() -> None:
         report.execute("begin; update items set tag = 'a';")
         shop.send("update items set tag = 'b';")
         server.wait_until_blocked(shop, 5)
-        for view in ("sessions", "statements", "replication", "tables"):
+        for view in ("sessions", "statements", "replication", "tables", "deadlock"):
             sample(f"db {view}", str(server.port))
         sample("db check", str(server.port), statuses=(1,))
     server.daemon.stop()

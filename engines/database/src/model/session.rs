@@ -134,6 +134,8 @@ pub struct Session {
     pub database: String,
     /// Its connection.
     pub client: ClientAddress,
+    /// Whether the client's label is known to be its application's name. The history does not keep this.
+    pub has_application: bool,
     /// Its client, once `local::Origins` has looked that up.
     pub origin: Option<Origin>,
     /// Whether it runs a statement.
@@ -168,6 +170,13 @@ pub struct Session {
 }
 
 impl Session {
+    /// Returns the name that the client has given its application. A client without one is labeled by its user.
+    pub fn application(&self) -> Option<&str> {
+        let label = self.client.label.as_str();
+        let is_application = self.has_application || label != self.user;
+        (is_application && !label.is_empty()).then_some(label)
+    }
+
     /// Returns the kind of lock that it waits for, with its article: `a row lock`.
     pub fn lock(&self) -> Option<&'static str> {
         Some(match self.wait.as_str() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use qd_core::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Pool, Replication, ServerInfo, Session, Statements, Tables};
+use super::{DeadlockReport, Pool, Replication, ServerInfo, Session, Statements, Tables};
 use crate::{error::Reading, verdict::Verdict};
 
 /// The use of a server's connection slots.
@@ -49,4 +49,6 @@ pub struct Snapshot {
     pub replication: Reading<Arc<Replication>>,
     /// The tables, which are read only on request.
     pub tables: Reading<Arc<Tables>>,
+    /// The latest deadlock, which is read only on request.
+    pub deadlock: Reading<Arc<DeadlockReport>>,
 }

@@ -1,4 +1,4 @@
-//! The statements, replication and tables of a server.
+//! The statements, replication, tables and deadlocks of a server.
 
 use serde::{Deserialize, Serialize};
 
@@ -124,4 +124,39 @@ pub struct TableStats {
     pub index_scans: Option<u64>,
     /// The time since the last vacuum.
     pub vacuum_age_seconds: Option<f64>,
+}
+
+/// A server's knowledge of its deadlocks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeadlockReport {
+    /// InnoDB has detected none since the server started.
+    NoneDetected,
+    /// The latest one that InnoDB has detected.
+    Latest(Deadlock),
+    /// PostgreSQL's count since its statistics were reset. The details are only in its log.
+    Count(u64),
+}
+
+/// Transactions that waited for each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadlock {
+    /// Its date and time in the server's time zone, which the report does not name.
+    pub time: String,
+    /// The transactions, in the report's order.
+    pub transactions: Vec<DeadlockTransaction>,
+    /// Whether all are listed. One whose text may be part of another's literal is left out.
+    pub is_complete: bool,
+}
+
+/// One transaction of a [`Deadlock`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadlockTransaction {
+    /// The ID of its session.
+    pub session: Option<u64>,
+    /// Its user. A replication thread has none.
+    pub user: Option<String>,
+    /// The statement that waited.
+    pub statement: Statement,
+    /// Whether the server rolled it back.
+    pub is_victim: bool,
 }

@@ -38,6 +38,7 @@ pub(super) fn failed_snapshot(time: Timestamp, verdict: Verdict, error: &Databas
         statements: Reading::Failed(error.clone()),
         replication: Reading::Failed(error.clone()),
         tables: Reading::Failed(error.clone()),
+        deadlock: Reading::Failed(error.clone()),
         ..Snapshot::default()
     }
 }

@@ -18,6 +18,8 @@ pub enum View {
     Statements,
     /// The replication.
     Replication,
+    /// The latest deadlock.
+    Deadlock,
     /// The tables.
     Tables {
         /// The database (default: that of the connection).

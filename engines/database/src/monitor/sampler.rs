@@ -268,6 +268,7 @@ impl Sampler {
             snapshot.statements = std::mem::take(&mut self.snapshot.statements);
             snapshot.replication = std::mem::take(&mut self.snapshot.replication);
             snapshot.tables = std::mem::take(&mut self.snapshot.tables);
+            snapshot.deadlock = std::mem::take(&mut self.snapshot.deadlock);
         }
         views.show(&self.shown, &mut snapshot);
         self.snapshot = snapshot;

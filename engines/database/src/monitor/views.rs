@@ -13,11 +13,12 @@ use crate::{
     connection::Client,
     error::Reading,
     model::Snapshot,
-    views::{StatementStats, TableReader, replication},
+    views::{StatementStats, TableReader, deadlock, replication},
 };
 
 const STATEMENTS_INTERVAL: Duration = Duration::from_secs(5);
 const REPLICATION_INTERVAL: Duration = Duration::from_secs(2);
+const DEADLOCK_INTERVAL: Duration = Duration::from_secs(10);
 const TABLES_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a reading is at least this multiple of its duration, so a server with many tables is read less often.
 const PAUSE_FACTOR: u32 = 10;
@@ -44,7 +45,11 @@ fn costly_views(shown: &[View]) -> Vec<&View> {
     let statements = shown.iter().find(|view| **view == View::Statements);
     let replication = shown.iter().find(|view| **view == View::Replication);
     let tables = shown.iter().rfind(|view| matches!(view, View::Tables { .. }));
-    [statements, replication, tables].into_iter().flatten().collect()
+    let deadlock = shown.iter().find(|view| **view == View::Deadlock);
+    [statements, replication, tables, deadlock]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 impl ViewReaders {
@@ -59,6 +64,7 @@ impl ViewReaders {
                     snapshot.statements = Reading::Pending;
                 }
                 View::Replication => snapshot.replication = Reading::Pending,
+                View::Deadlock => snapshot.deadlock = Reading::Pending,
                 View::Tables { .. } => snapshot.tables = Reading::Pending,
             }
         }
@@ -72,7 +78,7 @@ impl ViewReaders {
     /// Returns whether a view that is shown reads something that only some of PostgreSQL's databases have.
     pub(super) fn needs_database(&self) -> bool {
         self.schedule.iter().any(|(view, _)| match view {
-            View::Sessions | View::Replication => false,
+            View::Sessions | View::Replication | View::Deadlock => false,
             View::Statements => self.statements.has_statistics(),
             View::Tables { .. } => true,
         })
@@ -94,6 +100,10 @@ impl ViewReaders {
             View::Replication => {
                 snapshot.replication = to_reading(replication(client).map(Some), clock);
                 REPLICATION_INTERVAL
+            }
+            View::Deadlock => {
+                snapshot.deadlock = to_reading(deadlock(client).map(Some), clock);
+                DEADLOCK_INTERVAL
             }
             View::Tables { database } => {
                 snapshot.tables = to_reading(self.tables.read(client, database.as_deref()).map(Some), clock);

@@ -6,7 +6,7 @@
 pub(crate) mod mysql;
 mod observation;
 mod pgbouncer;
-mod postgres;
+pub(crate) mod postgres;
 mod queues;
 mod sample;
 pub mod stamps;

@@ -164,6 +164,7 @@ fn session(row: &Row, now: Option<Timestamp>) -> Session {
         },
         user: row.text("user").to_owned(),
         database: row.text("database").to_owned(),
+        has_application: row.has("application_name"),
         client: ClientAddress {
             address,
             label: row.text(label).to_owned(),

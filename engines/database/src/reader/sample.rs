@@ -128,6 +128,7 @@ pub(super) fn session(row: &Row) -> Session {
             label: if application.is_empty() { user } else { application }.to_owned(),
             ..ClientAddress::default()
         },
+        has_application: !application.is_empty(),
         is_active: row.is_on("active"),
         seconds: row.number("seconds").max(0.0),
         last_seconds: row.text("last_seconds").parse().ok(),

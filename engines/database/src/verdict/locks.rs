@@ -167,7 +167,15 @@ fn name_holder(
                 )),
         );
     }
-    fault = fault.with_advice(text!("Next: run {} to confirm which session holds it.", listing));
+    // The process list shows only who waits for a metadata lock.
+    fault = fault.with_advice(if waiter.wait.contains("metadata lock") {
+        text!(
+            "Next: confirm which session holds it in performance_schema.metadata_locks, which must be enabled, or \
+             with MariaDB's plugin metadata_lock_info."
+        )
+    } else {
+        text!("Next: run {} to confirm which session holds it.", listing)
+    });
     let holders = match root {
         Some(id) => Vec::from_iter(sessions.iter().find(|session| session.id == id)),
         None if waiter.blockers.is_empty() => candidates(sessions, waiter),

@@ -7,6 +7,7 @@ mod mysql;
 mod pgbouncer;
 mod postgres;
 mod refusal;
+mod replica_error;
 mod sessions;
 mod tables;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub use self::{
 };
 pub(crate) use self::{
     mysql::{quote_io_error, replication_error_meaning},
+    replica_error::{COORDINATOR_PREFIX, locate_sql_error},
     sessions::SlowStatement,
 };
 use crate::{

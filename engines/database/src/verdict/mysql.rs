@@ -9,7 +9,7 @@ use qd_diagnosis::{
 use super::{
     Fault, Health, commonest,
     connections::limit_reached_by,
-    locks,
+    locate_sql_error, locks,
     sessions::{self, SlowStatement},
     tables,
 };
@@ -71,7 +71,7 @@ pub(super) fn judge(seen: &Observation) -> Vec<Fault> {
                 "Innodb_deadlocks rose by {}.",
                 seen.status.delta("innodb_deadlocks")
             ))
-            .with_advice(text!("Next: run SHOW ENGINE INNODB STATUS.")),
+            .with_advice(text!("Next: run qd db deadlock, or press K in the database pane.")),
         );
     }
     found
@@ -186,7 +186,7 @@ fn replication(source: &Row) -> Option<Fault> {
     let (lag, host) = (source.number("seconds_behind_master"), source.quoted("master_host"));
     let (applies, receives) = (source.is_on("slave_sql_running"), source.is_on("slave_io_running"));
     let (strength, reason) = if !applies && source.number("last_sql_errno") > 0.0 {
-        // The message quotes rows and statements without escaping them, so only its code is safe to show.
+        // The message quotes rows and statements without escaping them, so it is never shown whole.
         let meaning = replication_error_meaning(source.text("last_sql_errno"));
         (
             Confirmed,
@@ -235,6 +235,9 @@ fn replication(source: &Row) -> Option<Fault> {
         strength,
         text!("the replica {subject} serves stale data"),
     );
+    if let Some(place) = locate_sql_error(source) {
+        fault = fault.with_note(text!("Last_SQL_Error names: {}.", place));
+    }
     if let Some(message) = quote_io_error(source) {
         fault = fault.with_note(text!("Last_IO_Error is \"{}\".", message));
     }
@@ -242,7 +245,7 @@ fn replication(source: &Row) -> Option<Fault> {
         fault
             .with_health(Health::Degraded, reason.clone())
             .with_reason(reason)
-            .with_advice(text!("Next: run SHOW REPLICA STATUS.")),
+            .with_advice(text!("Next: run qd db replication.")),
     )
 }
 

@@ -203,7 +203,15 @@ fn step_lines(step: &Row) -> Vec<String> {
         .filter_map(|name| step.get(name));
     let details = STEP_COLUMNS.into_iter().filter(|(name, _)| step.has(name));
     let mut lines = vec![Vec::from_iter(title).join(" ")];
-    lines.extend(details.map(|(name, label)| format!("  {label}: {}", step.text(name))));
+    lines.extend(details.map(|(name, label)| {
+        let value = step.text(name);
+        let meaning = match (name, value) {
+            ("type", "ALL") => " (full scan)",
+            ("type", "index") => " (full index scan)",
+            _ => "",
+        };
+        format!("  {label}: {value}{meaning}")
+    }));
     lines.extend(step.has("extra").then(|| format!("  {}", step.text("extra"))));
     lines
 }
@@ -259,7 +267,12 @@ mod tests {
         );
         assert_eq!(
             step_lines(&step),
-            ["1 SIMPLE orders", "  access: ALL", "  rows: 9", "  Using where"]
+            [
+                "1 SIMPLE orders",
+                "  access: ALL (full scan)",
+                "  rows: 9",
+                "  Using where"
+            ]
         );
     }
 }

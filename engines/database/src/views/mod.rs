@@ -1,5 +1,6 @@
-//! The views that are read only on request: statements, replication, tables and a statement's plan.
+//! The views that are read only on request: statements, replication, tables, deadlocks and a statement's plan.
 
+mod deadlock;
 mod explain;
 mod replication;
 mod statements;
@@ -8,6 +9,7 @@ mod tables;
 use qd_inspect::sql::Dialect;
 
 pub use self::{
+    deadlock::{DeadlockError, deadlock},
     explain::{ExplainRefusal, explain},
     replication::replication,
     statements::StatementStats,

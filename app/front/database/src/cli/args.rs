@@ -54,6 +54,8 @@ pub(super) enum DatabaseSubcommand {
     Replication(ListArgs),
     /// List the largest tables with their growth, scans, dead rows and last vacuum
     Tables(TablesArgs),
+    /// Print the latest deadlock's statements, users and victim; for PostgreSQL, the count and where the details are
+    Deadlock(DeadlockArgs),
     /// Observe the server for a few seconds, and print its problems
     #[command(after_help = CHECK_HELP)]
     Check(CheckArgs),
@@ -122,6 +124,15 @@ pub(super) struct TablesArgs {
     /// Time to measure growth for, such as 30s, from 1s to 1m
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_period)]
     pub(super) duration: Duration,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DeadlockArgs {
+    #[command(flatten)]
+    pub(super) server: ServerArgs,
+    /// Print one JSON object, with null for unknown values
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 #[derive(Debug, Args)]

@@ -3,6 +3,7 @@
 mod args;
 mod check;
 mod client;
+mod deadlock;
 mod end;
 mod sessions;
 mod views;
@@ -21,7 +22,7 @@ use qd_kit::format;
 use qd_os::text::escape_line;
 
 use self::args::{DatabaseArgs, DatabaseSubcommand, ServerArgs, SessionsArgs};
-pub(crate) use self::{end::rights_advice, sessions::session_json, views::growth_text};
+pub(crate) use self::{deadlock::deadlock_lines, end::rights_advice, sessions::session_json, views::growth_text};
 
 /// The cell of a value that the server does not report.
 const UNKNOWN: &str = "-";
@@ -43,6 +44,7 @@ impl qd_command::Command for DatabaseCommand {
             Some(DatabaseSubcommand::Statements(args)) => views::print_statements(args),
             Some(DatabaseSubcommand::Replication(args)) => views::print_replication(args),
             Some(DatabaseSubcommand::Tables(args)) => views::print_tables(args),
+            Some(DatabaseSubcommand::Deadlock(args)) => deadlock::print(args),
             Some(DatabaseSubcommand::Check(args)) => check::run(cli, args),
             Some(DatabaseSubcommand::Client(args)) => client::run(args),
             Some(DatabaseSubcommand::Cancel(args)) => end::run(Ending::Cancel, args),

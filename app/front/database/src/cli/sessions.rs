@@ -25,13 +25,16 @@ pub(super) fn print(cli: &Cli, args: &SessionsArgs) -> Result<(), Failure> {
     let target = args.list.server.target()?;
     let mut reader = connect(&target, VIEW)?;
     let mut sessions = reader.sessions().map_err(|error| cannot_read(&target, VIEW, &error))?;
+    let time = qd_kit::now().at.to_string();
     let pools = reader.pools();
     Origins::new(&target).fill(&mut sessions);
 
     let to_json = |(_, session): &TreeRow<'_>| session_json(session, pools, args.literals);
-    let mut rows = args.list.filter.select(ordered_rows(&sessions), to_json)?;
+    let filter_fields = |row: &TreeRow<'_>| with_field(to_json(row), "pid", row.1.id);
+    let mut rows = args.list.filter.select(ordered_rows(&sessions), filter_fields)?;
     if args.list.json {
-        rows.iter().for_each(|row| output::print_json(&to_json(row)));
+        rows.iter()
+            .for_each(|row| output::print_json(&with_field(to_json(row), "time", time.as_str())));
     } else {
         if !pools.is_empty() {
             output::print_data(&(pool_table(pools) + "\n"));
@@ -57,6 +60,11 @@ pub(super) fn print(cli: &Cli, args: &SessionsArgs) -> Result<(), Failure> {
     } else {
         0
     })
+}
+
+fn with_field(mut json: Value, name: &str, value: impl Into<Value>) -> Value {
+    json[name] = value.into();
+    json
 }
 
 /// Returns the trees of locks, and then the active sessions, the open transactions and the rest, each the oldest first.
@@ -120,6 +128,7 @@ pub(crate) fn session_json(session: &Session, pools: &[Pool], has_literals: bool
         "user": known(&session.user),
         "database": known(&session.database),
         "client": session.client_name(),
+        "application": session.application(),
         "service": session.origin.as_ref().and_then(|origin| origin.service.as_ref()),
         "address": known(&session.client.address),
         "state": session.state_name(),
@@ -240,6 +249,18 @@ mod tests {
             let json = session_json(&session, &[], has_literals).to_string();
             let text = session_cells((0, &session), has_literals, false).concat();
             assert_eq!([json.contains("plum"), text.contains("plum")], [has_literals; 2]);
+        }
+    }
+
+    #[test]
+    fn a_user_is_not_called_an_application() {
+        for (has_application, expected) in [(false, Value::Null), (true, json!("shop"))] {
+            let session = Session {
+                user: "shop".to_owned(),
+                has_application,
+                ..client("shop")
+            };
+            assert_eq!(session_json(&session, &[], false)["application"], expected);
         }
     }
 

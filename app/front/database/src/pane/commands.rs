@@ -2,12 +2,13 @@
 
 use qd_core::supervise::PendingReply;
 use qd_database::{
+    DatabaseError,
     connection::Target,
     control::{self, EndOutcome, EndRequest, Ending},
     model::Session,
     monitor::{Reply, needs_root},
 };
-use qd_kit::{Confirm, Context, PaneEvent, line};
+use qd_kit::{Confirm, Context, PaneEvent, format, line};
 use qd_mux::{Arrange, Coordinates, FocusPolicy, Measure, OpenRequest, PanePosition, PaneSpec};
 use qd_os::text::escape_line;
 use qd_pane::view::new_pane;
@@ -16,9 +17,14 @@ use qd_ui::Role;
 use super::{
     actions::Action,
     item::{Item, SessionRef},
+    queue::QueueRole,
     view::{DatabaseView, SESSIONS},
 };
 use crate::cli::rights_advice;
+
+/// PostgreSQL's `query_canceled` and `lock_not_available`, MySQL's `ER_LOCK_WAIT_TIMEOUT` and `ER_QUERY_TIMEOUT`, and
+/// MariaDB's `ER_STATEMENT_TIMEOUT`.
+const TIMEOUT_CODES: [&str; 5] = ["57014", "55P03", "1205", "3024", "1969"];
 
 /// A command whose reply has not arrived yet.
 pub(super) enum PendingCommand {
@@ -74,7 +80,31 @@ impl DatabaseView {
         self.source.target().is_some_and(needs_root) && qd_root::is_active()
     }
 
-    pub(super) fn ask(&self, ending: Ending, shown: &SessionRef, cx: &mut Context<Self>) {
+    /// Asks whether to end the work of the chosen sessions, as their rows show them.
+    pub(super) fn ask(&self, ending: Ending, cx: &mut Context<Self>) -> Result<(), String> {
+        let mut chosen = self.chosen_sessions(cx);
+        chosen.retain(|shown| ending.check(self.product, shown.session()).is_ok());
+        match chosen.as_slice() {
+            [] => return Err("no session is selected".to_owned()),
+            [only] => self.ask_for_one(ending, only, cx),
+            several => self.ask_for_batch(ending, several, cx),
+        }
+        Ok(())
+    }
+
+    /// Returns the warning for a session that the server does not report as a blocker.
+    fn inference_warning(&self, shown: &SessionRef) -> Option<String> {
+        let (QueueRole::Suspect, _) = self.queues.position(shown.session().id)? else {
+            return None;
+        };
+        let waiters = shown.all.iter().filter(|session| session.lock().is_some()).count();
+        Some(format!(
+            "qd only infers that it is the blocker: the server names none. Waiting for a lock: {}.",
+            format::plural(waiters as u64, "session")
+        ))
+    }
+
+    fn ask_for_one(&self, ending: Ending, shown: &SessionRef, cx: &mut Context<Self>) {
         let session = shown.session();
         let subject = format!("session {} of {}", session.id, self.source.name());
         let question = match ending {
@@ -82,6 +112,7 @@ impl DatabaseView {
             Ending::Terminate => format!("Terminate {subject}?"),
         };
         let mut facts = control::describe(ending, session, &shown.all);
+        facts.splice(..0, self.inference_warning(shown));
         // A low pane cuts the end of a question, and the effect matters more than a long statement.
         facts.sort_by_key(|fact| fact.starts_with("Statement: ") || fact.starts_with("Last statement: "));
         let lines = Vec::from_iter([question].into_iter().chain(facts).map(|text| escape_line(&text)));
@@ -90,6 +121,9 @@ impl DatabaseView {
     }
 
     fn check_no_command(&self) -> Result<(), String> {
+        if self.batch.is_some() {
+            return Err("nothing was done: several sessions are still being ended".to_owned());
+        }
         match &self.pending {
             Some(PendingCommand::End(request, _)) => Err(format!(
                 "nothing was done: the {} of session {} is still being observed",
@@ -101,12 +135,22 @@ impl DatabaseView {
         }
     }
 
-    pub(super) fn end(&mut self, request: EndRequest, cx: &mut Context<Self>) -> Result<(), String> {
+    /// Checks that the requests can be sent, and keeps a repeated key from reaching the row that takes their place.
+    pub(super) fn prepare_ending(&mut self, requests: &[EndRequest], cx: &mut Context<Self>) -> Result<(), String> {
         // The time cursor may have moved while the question was open.
         if self.source.is_past() {
             return Err("nothing was done: this pane shows the past".to_owned());
         }
         self.check_no_command()?;
+        self.cursor.ended = requests.iter().map(|request| request.id).collect();
+        self.cursor.needs_pick = true;
+        self.clear_marks();
+        cx.close_detail();
+        Ok(())
+    }
+
+    pub(super) fn end(&mut self, request: EndRequest, cx: &mut Context<Self>) -> Result<(), String> {
+        self.prepare_ending(std::slice::from_ref(&request), cx)?;
         let reply = self.source.end(request.clone())?;
         cx.announce(Ok(format!(
             "sending the {} to session {}",
@@ -176,6 +220,9 @@ impl DatabaseView {
     pub(super) fn show_plan(&self, id: u64, reply: Reply, cx: &mut Context<Self>) {
         let lines = match reply {
             Reply::Plan(Ok(plan)) => plan.into_iter().map(|text| line(text, Role::Text)).collect(),
+            Reply::Plan(Err(error)) if error == DatabaseError::TimedOut || TIMEOUT_CODES.contains(&error.code()) => {
+                vec![line("cannot explain it: timed out; P tries again", Role::TextError)]
+            }
             // The server's error may quote a literal, so it goes on the page too.
             Reply::Plan(Err(error)) => vec![line(format!("cannot explain it: {error}"), Role::TextError)],
             Reply::NeedsSudo | Reply::Ended(_) => vec![line("the root view runs no EXPLAIN", Role::TextError)],

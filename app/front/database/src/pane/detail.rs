@@ -1,7 +1,7 @@
 //! The details of a row.
 
 use qd_core::Bytes;
-use qd_database::model::{IdleCount, Pool, ReplicationLink, Session, StatementLoad, TableStats};
+use qd_database::model::{IdleCount, LinkKind, Pool, ReplicationLink, Session, StatementLoad, TableStats};
 use qd_kit::{Detail, Line, field, format, line};
 use qd_pane::view::known_fields;
 use qd_ui::Role;
@@ -39,11 +39,12 @@ fn statement_lines(text: &str) -> Vec<Line> {
     lines
 }
 
-fn one_line(session: &Session) -> String {
+fn one_line(session: &Session, shows_literals: bool) -> String {
     let state = session.state_label();
     let age = seconds_text(session.seconds);
     let text = format!("{} {}, {state}, {age}", session.id, session.client_name());
-    match session.statement.as_str() {
+    let literals = session.literal_text.as_deref().filter(|_| shows_literals);
+    match literals.unwrap_or(session.statement.as_str()) {
         "" => text,
         statement => format!("{text}: {}", cell_text(statement)),
     }
@@ -90,19 +91,20 @@ fn session_detail(shown: &SessionRef, shows_literals: bool) -> Detail {
     ]));
 
     let blocker_text = |id: &u64| match shown.all.iter().find(|other| other.id == *id) {
-        Some(blocker) => one_line(blocker),
+        Some(blocker) => one_line(blocker, shows_literals),
         None if *id == 0 => "a prepared transaction".to_owned(),
         None => format!("{id}, which is not listed"),
     };
     lines.extend(list_lines("blocked by", session.blockers.iter().map(blocker_text)));
     let waiters = Vec::from_iter(shown.all.iter().filter(|other| other.blockers.contains(&session.id)));
-    lines.extend(list_lines("blocks", waiters.into_iter().map(one_line)));
+    let waiters = waiters.into_iter().map(|waiter| one_line(waiter, shows_literals));
+    lines.extend(list_lines("blocks", waiters));
 
     let process = session.origin.as_ref().and_then(|origin| origin.process.as_ref());
     lines.extend(known_fields([
         ("client", Some(session.client_name().to_owned())),
         ("process", process.map(ToString::to_string)),
-        ("application", non_empty(&session.client.label)),
+        ("application", session.application().map(str::to_owned)),
         ("address", non_empty(&session.client.address)),
         ("user", non_empty(&session.user)),
         ("database", non_empty(&session.database)),
@@ -172,10 +174,12 @@ fn pool_detail(pool: &Pool) -> Detail {
 }
 
 fn link_detail(link: &ReplicationLink) -> Detail {
+    // A slot and the archiver need not have a lag in time.
+    let unknown_lag = matches!(link.kind, LinkKind::Source | LinkKind::Replica).then(|| "unknown".to_owned());
     let lines = known_fields([
         ("error", link.error.clone()),
         ("state", non_empty(&link.state)),
-        ("lag", link.lag_seconds.map(seconds_text)),
+        ("lag", link.lag_seconds.map(seconds_text).or(unknown_lag)),
         ("behind", link.lag_bytes.map(|bytes| Bytes(bytes).to_string())),
     ]);
     Detail::new(format!("{} {}", kind_name(link.kind), link.name), lines.collect())

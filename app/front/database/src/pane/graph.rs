@@ -16,8 +16,7 @@ const KINDS: [(WaitKind, &str, Role); 4] = [
     (WaitKind::Other, "other", Role::TextWarn),
 ];
 /// The heading and one row for each kind.
-pub(super) const MIN_HEIGHT: u16 = 5;
-pub(super) const MAX_HEIGHT: u16 = 13;
+pub(super) const MAX_HEIGHT: u16 = 5;
 
 /// A cell with zero to eight eighths filled.
 const BARS: [char; 9] = [
@@ -37,8 +36,8 @@ fn read(source: &Source, bars: usize) -> (Duration, Vec<Option<Load>>) {
 }
 
 /// Returns a bar's height in eighths. Zero gets one, to tell it from a gap, and any more gets at least two.
-fn bar_height(value: Option<f64>, scale: f64, rows: usize) -> usize {
-    let steps = (rows * EIGHTHS - 1) as f64;
+fn bar_height(value: Option<f64>, scale: f64) -> usize {
+    let steps = (EIGHTHS - 1) as f64;
     value.map_or(0, |value| 1 + (value / scale * steps).ceil() as usize)
 }
 
@@ -47,19 +46,15 @@ pub(super) fn sparkline(source: &Source) -> Option<String> {
     let (_, loads) = read(source, SPARKLINE_BARS);
     let totals = Vec::from_iter(loads.iter().map(|load| load.map(|load| load.iter().sum::<f64>())));
     let scale = totals.iter().flatten().copied().reduce(f64::max)?.max(MIN_SCALE);
-    let bars = totals
-        .iter()
-        .map(|total| BARS[bar_height(*total, scale, 1).min(EIGHTHS)]);
+    let bars = totals.iter().map(|total| BARS[bar_height(*total, scale).min(EIGHTHS)]);
     Some(format!("active {}", String::from_iter(bars).trim_start()))
 }
 
-/// Returns one row of a strip, counted from its bottom. Its baseline is dim.
-fn strip_row(heights: &[usize], row: usize, role: Role) -> Line {
+/// Returns the bars of one kind. Their baseline is dim.
+fn strip(heights: &[usize], role: Role) -> Line {
     let runs = heights.chunk_by(|left, right| (*left > 1) == (*right > 1));
     let span = |run: &[usize]| {
-        let cells = run
-            .iter()
-            .map(|height| BARS[height.saturating_sub(row * EIGHTHS).min(EIGHTHS)]);
+        let cells = run.iter().map(|height| BARS[EIGHTHS.min(*height)]);
         (
             String::from_iter(cells),
             if run[0] > 1 { role } else { Role::PaneFrame },
@@ -68,34 +63,33 @@ fn strip_row(heights: &[usize], row: usize, role: Role) -> Line {
     runs.map(span).collect()
 }
 
-/// Draws a heading and one strip for each kind of wait. All strips have the same scale.
-pub(super) fn draw(canvas: &mut Canvas<'_>, area: Rect, source: &Source) {
-    let rows = usize::from(area.h.saturating_sub(1)) / KINDS.len();
+/// Draws a heading and one row for each kind of wait that has occurred, at the bottom of an area. All rows have the same
+/// scale. Returns the height used.
+pub(super) fn draw(canvas: &mut Canvas<'_>, area: Rect, source: &Source) -> u16 {
     let bars = usize::from(area.w.saturating_sub(LABEL_WIDTH + 2));
-    if rows == 0 || bars == 0 {
-        return;
+    if area.h < MAX_HEIGHT || bars == 0 {
+        return 0;
     }
     let (period, loads) = read(source, bars);
-    let scale = loads
-        .iter()
-        .flatten()
-        .flatten()
-        .copied()
-        .fold(MIN_SCALE, f64::max)
-        .ceil();
+    let Some(peak) = loads.iter().flatten().flatten().copied().reduce(f64::max) else {
+        return 0;
+    };
+    let has_occurred = |kind: WaitKind| loads.iter().flatten().any(|load| load[kind as usize] > 0.0);
+    let kinds = Vec::from_iter(KINDS.into_iter().filter(|(kind, ..)| has_occurred(*kind)));
+    let height = 1 + kinds.len() as u16;
+    let area = Rect::new(area.x, area.y + area.h - height, area.w, height);
     let period = format::age(period.as_secs());
-    let heading = format!("active sessions by wait \u{b7} last {period} \u{b7} full height {scale}");
+    let peak = peak.ceil();
+    let heading = format!("active sessions by wait \u{b7} last {period} \u{b7} peak {peak}");
     canvas.section_heading(row_at(area, 0), &heading);
-    for (position, (kind, name, role)) in KINDS.into_iter().enumerate() {
+    for (position, (kind, name, role)) in kinds.into_iter().enumerate() {
         let values = Vec::from_iter(loads.iter().map(|load| load.map(|load| load[kind as usize])));
-        let heights = Vec::from_iter(values.iter().map(|value| bar_height(*value, scale, rows)));
-        let bottom = (position + 1) * rows;
+        let heights = Vec::from_iter(values.iter().map(|value| bar_height(*value, peak.max(MIN_SCALE))));
+        let row = row_at(area, position + 1);
         let latest = values.last().copied().flatten();
         let latest = latest.map_or_else(|| "-".to_owned(), format::rate);
-        canvas.text(indent(row_at(area, bottom), 1), &format!("{name:<5} {latest:>5}"), role);
-        for row in 0..rows {
-            let strip = indent(row_at(area, bottom - row), LABEL_WIDTH + 1);
-            canvas.line(strip, &strip_row(&heights, row, role));
-        }
+        canvas.text(indent(row, 1), &format!("{name:<5} {latest:>5}"), role);
+        canvas.line(indent(row, LABEL_WIDTH + 1), &strip(&heights, role));
     }
+    height
 }

@@ -36,6 +36,7 @@ impl SessionHooks for DatabaseView {
     /// Keeps the verdict in the frame of a folded pane current, and stops the costly readings of a hidden one.
     fn poll_events(&mut self, cx: &mut Context<Self>) {
         self.receive(cx);
+        self.poll_batch(cx);
         if self.updated_at.elapsed() > HIDDEN_AFTER {
             self.source.show(MonitorView::Sessions);
         }

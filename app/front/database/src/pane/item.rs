@@ -57,6 +57,19 @@ pub(super) enum Item {
 }
 
 impl Item {
+    /// Returns the sessions that its row stands for.
+    pub(super) fn sessions(&self) -> Vec<SessionRef> {
+        match self {
+            Self::Session(shown) => vec![shown.clone()],
+            Self::Group(group) => Vec::from_iter(group.indexes.iter().map(|index| SessionRef {
+                all: Arc::clone(&group.all),
+                index: *index,
+                group: None,
+            })),
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns the session, or the first one of a group of equal waiters.
     pub(super) fn typical_session(&self) -> Option<&Session> {
         match self {

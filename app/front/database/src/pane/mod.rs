@@ -2,14 +2,17 @@
 
 mod actions;
 mod alerts;
+mod batch;
 mod choice;
 mod commands;
+mod deadlock;
 mod detail;
 mod export;
 mod graph;
 mod hooks;
 mod item;
 mod lists;
+mod marks;
 mod overview;
 mod problems;
 mod queue;

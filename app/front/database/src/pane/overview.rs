@@ -17,11 +17,14 @@ use super::{
     item::{Item, seconds_text},
     problems::{self, Paragraph, product_name},
     queue::QueueRole,
+    sessions::state_counts,
     view::{DatabaseView, REPLICATION, SESSIONS, STATEMENTS, TABLES},
 };
 
 /// The rows of sessions that the graph may cover no part of.
 const MIN_TABLE_ROWS: u16 = 10;
+/// The width from which the hint bar has room for `D` after the kit's own hints.
+const MIN_WIDTH_FOR_ALL_HINTS: u16 = 110;
 
 /// Draws lines at the top of an area, and returns the rest of it.
 fn draw_lines(canvas: &mut Canvas<'_>, area: Rect, lines: &[Line]) -> Rect {
@@ -125,22 +128,32 @@ impl DatabaseView {
             rest = draw_lines(canvas, rest, &truncate(lines, area.h / 4, "2 lists all pools"));
         }
         let table_rows = cx.table_height().max(3);
-        let has_graph = rest.h >= table_rows.min(MIN_TABLE_ROWS) + graph::MIN_HEIGHT;
+        let has_graph = rest.h >= table_rows.min(MIN_TABLE_ROWS) + graph::MAX_HEIGHT;
         if has_graph && matches!(self.snapshot().sessions, Reading::Read(..)) {
-            // The height depends on the pane alone, so that the graph stays in place while the rows change.
-            let height = (area.h / 3).clamp(graph::MIN_HEIGHT, graph::MAX_HEIGHT);
-            let height = (height - (height - 1) % 4).min(rest.h);
-            rest.h -= height;
-            graph::draw(canvas, Rect::new(rest.x, rest.y + rest.h, rest.w, height), &self.source);
+            rest.h -= graph::draw(canvas, rest, &self.source);
         }
         TableAreas::new(rest, Rect::default())
     }
 
-    /// Returns the status line of a tab.
+    /// Returns the status line of a tab. A bad verdict comes first, since the frame has only its own colour for it.
     pub(super) fn summary_line(&self, cx: &Context<Self>) -> Line {
+        let health = self.snapshot().verdict.health;
+        let mut parts = Line::new();
+        if matches!(health, Health::Degraded | Health::Failing) {
+            parts.push((self.verdict_text(), problems::mark(health).1));
+            parts.push((" \u{b7} ".to_owned(), Role::TextDim));
+        }
+        parts.extend(self.tab_summary(cx));
+        parts
+    }
+
+    fn tab_summary(&self, cx: &Context<Self>) -> Line {
         let snapshot = self.snapshot();
         let mut parts = Vec::new();
         match cx.main_tab() {
+            SESSIONS if !self.marked.is_empty() => {
+                return line(format!("{} marked \u{b7} Esc unmarks", self.marked.len()), Role::Text);
+            }
             SESSIONS if let Some(advice) = self.blocker_advice(cx) => return advice,
             SESSIONS => parts.extend(self.session_counts()),
             STATEMENTS if let Reading::Read(_, statements) = &snapshot.statements => {
@@ -185,11 +198,6 @@ impl DatabaseView {
         if !self.source.is_past() && !qd_kit::guard::is_read_only() {
             parts.push((" \u{b7} D terminates it".to_owned(), Role::Text));
         }
-        // A narrow frame has no room for them beside a long verdict.
-        parts.extend(
-            self.connections_text()
-                .map(|text| (format!(" \u{b7} {text}"), Role::TextDim)),
-        );
         Some(parts)
     }
 
@@ -198,13 +206,7 @@ impl DatabaseView {
             return None;
         };
         let past_idle: usize = self.snapshot().idle.iter().map(|entry| entry.count as usize).sum();
-        let counts = ["waiting", "active", "idle in transaction", "idle"].map(|state| {
-            let listed = sessions.iter().filter(|session| session.state_name() == state).count();
-            (state, listed + if state == "idle" { past_idle } else { 0 })
-        });
-        let parts = counts.into_iter().filter(|(_, count)| *count > 0);
-        let parts = Vec::from_iter(parts.map(|(state, count)| format!("{count} {state}")));
-        (!parts.is_empty()).then(|| parts.join(", "))
+        Some(state_counts(sessions.iter(), past_idle)).filter(|text| !text.is_empty())
     }
 
     pub(super) fn connections_text(&self) -> Option<String> {
@@ -221,6 +223,7 @@ impl OverviewHooks for DatabaseView {
     fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
         // This is not called while a page is open, so no plan is on the screen any more.
         self.has_drawn_literals.set(self.shows_literals);
+        self.is_narrow.set(area.w < MIN_WIDTH_FOR_ALL_HINTS);
         let tab = cx.main_tab();
         if let Some(error) = self.error(tab) {
             let paragraphs = self.failure_paragraphs(tab, error);

@@ -128,6 +128,7 @@ pub(super) fn remedies(error: &DatabaseError, target: &Target) -> Vec<String> {
     }
     match target {
         Target::Named(_) if needs_password(error) => {
+            remedies.push("This pane does not get a password from a URL.".to_owned());
             remedies.push(format!(
                 "Press Enter to type the password, or put it in {password_file}."
             ));

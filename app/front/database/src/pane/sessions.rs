@@ -14,6 +14,7 @@ use qd_ui::Role;
 
 use super::{
     item::{Group, Item, SessionRef, cell_text, seconds_text},
+    marks::MarkedSessions,
     queue::{LockQueues, QueueRole},
 };
 
@@ -22,6 +23,8 @@ pub(super) const STATEMENT_COLUMN: usize = 8;
 const IDLE_KEY: &str = "idle";
 /// A deeper queue is indented no further, so that it leaves room for the statements.
 const MAX_INDENT: usize = 3;
+/// The servers' own shells, whose names do not tell their users apart.
+const SHELLS: [&str; 3] = ["psql", "mysql", "mariadb"];
 const FOLDED: &str = "\u{25b8}";
 const UNFOLDED: &str = "\u{2212}";
 
@@ -32,7 +35,7 @@ pub(super) fn columns(product: Product) -> Vec<Column> {
     };
     let states = &["active", "waiting", "idle", "idle in transaction"];
     vec![
-        Column::new(id, 7, Number, "the session's ID").alias(alias),
+        Column::new(id, 6, Number, "the session's ID").alias(alias),
         Column::new("client", 13, Text, "the service or host that has opened it")
             .alias("service")
             .up_to(32),
@@ -54,11 +57,11 @@ pub(super) fn columns(product: Product) -> Vec<Column> {
         Column::new("wait", 14, Text, "its wait event or thread state")
             .up_to(32)
             .from_table_width(130),
-        Column::new("for", 5, Number, "the seconds for which it has been active or idle").alias("seconds"),
+        Column::new("for", 4, Number, "the seconds for which it has been active or idle").alias("seconds"),
         Column::new("xact", 5, Number, "the seconds for which its transaction has been open")
             .alias("transaction_seconds")
             .from_table_width(96),
-        Column::new("statement", 16, Text, "its statement, or else its last one").up_to(u16::MAX),
+        Column::new("statement", 25, Text, "its statement, or else its last one").up_to(u16::MAX),
     ]
 }
 
@@ -74,6 +77,26 @@ fn state_text(session: &Session) -> String {
         },
         None => session.state_label(),
     }
+}
+
+fn client_text(session: &Session) -> String {
+    match session.client_name() {
+        name if SHELLS.contains(&name) && !session.user.is_empty() => format!("{name} ({})", session.user),
+        name => name.to_owned(),
+    }
+}
+
+/// Counts sessions by their state. `more_idle` are those that a past sample has only counted.
+pub(super) fn state_counts<'a>(sessions: impl Iterator<Item = &'a Session> + Clone, more_idle: usize) -> String {
+    let count = |state| sessions.clone().filter(|session| session.state_name() == state).count();
+    let counts = [
+        (count("waiting"), "waiting"),
+        (count("active"), "active"),
+        (count("idle") + more_idle, "idle"),
+        (count("idle in transaction"), "in a transaction"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    Vec::from_iter(counts.map(|(count, state)| format!("{count} {state}"))).join(", ")
 }
 
 fn is_idle(session: &Session) -> bool {
@@ -180,8 +203,9 @@ pub(super) struct SessionRows<'a> {
     pub(super) idle_counts: &'a [IdleCount],
     /// The keys of the groups that the user has unfolded.
     pub(super) unfolded: &'a HashSet<Arc<str>>,
-    /// The session under the cursor. It is never folded away, since the cursor would land on another.
+    /// The session under the cursor. It keeps a row beside its folded group, or the cursor would land on another.
     pub(super) selected: Option<u64>,
+    pub(super) marked: &'a MarkedSessions,
     pub(super) shows_literals: bool,
 }
 
@@ -192,14 +216,14 @@ impl SessionRows<'_> {
         for branch in self.branches() {
             self.push_branch(branch, &mut rows);
         }
-        let (mut idle, busy): (Vec<_>, Vec<_>) = self
+        let (idle, busy): (Vec<_>, Vec<_>) = self
             .unqueued()
             .into_iter()
             .partition(|index| is_idle(self.session(*index)));
         rows.extend(busy.into_iter().map(|index| self.row(index, ("", Role::Text), None)));
         let is_unfolded = self.unfolded.contains(IDLE_KEY);
         if !is_unfolded {
-            let selected = self.take_selected(&mut idle);
+            let selected = self.find_selected(&idle);
             rows.extend(selected.map(|index| self.row(index, ("", Role::TextDim), None)));
         }
         if !idle.is_empty() {
@@ -213,7 +237,7 @@ impl SessionRows<'_> {
             let item = Item::IdleCounts(self.idle_counts.to_vec());
             rows.push(idle_summary_row(item, "", self.idle_counts));
         }
-        rows
+        self.with_marks(rows)
     }
 
     /// Returns one row for each session, in the same order.
@@ -227,6 +251,17 @@ impl SessionRows<'_> {
             let item = Item::IdleCounts(vec![entry.clone()]);
             idle_row(&key, item, "", entry.client.clone(), format!("{} idle", entry.count))
         }));
+        self.with_marks(rows)
+    }
+
+    fn with_marks(&self, mut rows: Vec<Row<Item>>) -> Vec<Row<Item>> {
+        for row in &mut rows {
+            row.is_marked = match &row.item {
+                Item::Session(shown) => self.marked.contains(shown.session()),
+                Item::Group(group) => group.sessions().any(|session| self.marked.contains(session)),
+                _ => false,
+            };
+        }
         rows
     }
 
@@ -273,19 +308,14 @@ impl SessionRows<'_> {
         indexes
     }
 
-    fn take_selected(&self, indexes: &mut Vec<usize>) -> Option<usize> {
+    fn find_selected(&self, indexes: &[usize]) -> Option<usize> {
         let is_selected = |index: &usize| Some(self.session(*index).id) == self.selected;
-        let position = indexes.iter().position(is_selected)?;
-        Some(indexes.remove(position))
+        indexes.iter().copied().find(is_selected)
     }
 
-    fn push_branch(&self, mut branch: Branch, rows: &mut Vec<Row<Item>>) {
+    fn push_branch(&self, branch: Branch, rows: &mut Vec<Row<Item>>) {
         let (mark, role) = mark(branch.role);
         let prefix = indentation(branch.depth) + mark;
-        if branch.key.as_ref().is_some_and(|key| !self.unfolded.contains(key)) {
-            let selected = self.take_selected(&mut branch.indexes);
-            rows.extend(selected.map(|index| self.row(index, (&prefix, role), None)));
-        }
         let Some(key) = branch.key.filter(|_| branch.indexes.len() > 1) else {
             rows.extend(
                 branch
@@ -296,6 +326,8 @@ impl SessionRows<'_> {
             return;
         };
         let group = self.group(key, branch.indexes);
+        let selected = self.find_selected(&group.indexes).filter(|_| !group.is_unfolded);
+        rows.extend(selected.map(|index| self.row(index, (&prefix, role), None)));
         let Some(longest) = group
             .sessions()
             .max_by(|left, right| left.seconds.total_cmp(&right.seconds))
@@ -304,7 +336,7 @@ impl SessionRows<'_> {
         };
         let row = Row::new(&*group.key, Item::Group(group.clone()))
             .text(format!("{prefix}{}", if group.is_unfolded { UNFOLDED } else { FOLDED }))
-            .text(format!("{} \u{d7} {}", group.indexes.len(), longest.client_name()));
+            .text(format!("{} \u{d7} {}", group.indexes.len(), client_text(longest)));
         rows.push(with_activity(row, longest, longest.statement.as_str()));
         self.push_members(&group, &" ".repeat(qd_ui::width(&prefix)), rows);
     }
@@ -330,7 +362,7 @@ impl SessionRows<'_> {
             .role(if is_idle(session) { Role::TextDim } else { Role::Text })
             .cell(format!("{prefix}{}", session.id), session.id)
             .accent(role)
-            .text(session.client_name());
+            .cell(client_text(session), session.client_name());
         let literals = session.literal_text.as_deref().filter(|_| self.shows_literals);
         with_activity(row, session, literals.unwrap_or(session.statement.as_str()))
     }

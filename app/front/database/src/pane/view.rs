@@ -12,17 +12,23 @@ use qd_database::{
 };
 use qd_kit::{
     ActionSpec, Context, Detail, FilterHooks, FilterPrompt, Line, Row, RowHooks, Tab, TimeHooks, View, ViewHooks,
-    format, guard::Access, service::ServiceRef, verbs::SelectedService,
+    format,
+    guard::Access,
+    service::ServiceRef,
+    verbs::{SelectedService, ServiceVerb},
 };
 
 use super::{
     KIND,
     actions::Action,
     alerts::Alerts,
+    batch::Batch,
     commands::PendingCommand,
     detail,
     item::Item,
-    lists, problems,
+    lists,
+    marks::MarkedSessions,
+    problems,
     queue::LockQueues,
     sessions::{self, SessionRows},
 };
@@ -35,6 +41,19 @@ pub(super) const REPLICATION: usize = 2;
 pub(super) const TABLES: usize = 3;
 pub(super) const DATABASES: usize = 4;
 
+/// The verbs of a service that the pane leaves out. Beside a session, "restart" would read as restarting the server.
+const OMITTED_VERBS: [ServiceVerb; 9] = [
+    ServiceVerb::Logs,
+    ServiceVerb::Why,
+    ServiceVerb::Files,
+    ServiceVerb::Edit,
+    ServiceVerb::Revert,
+    ServiceVerb::Rollback,
+    ServiceVerb::Test,
+    ServiceVerb::Restart,
+    ServiceVerb::Reload,
+];
+
 /// The cursor of the Sessions tab.
 #[derive(Default)]
 pub(super) struct SessionCursor {
@@ -46,6 +65,10 @@ pub(super) struct SessionCursor {
     has_moved: bool,
     /// The blocker that the last sample had.
     blocker: Option<u64>,
+    /// The sessions of the last ending.
+    pub(super) ended: HashSet<u64>,
+    /// Whether the user has chosen no row since that ending.
+    pub(super) needs_pick: bool,
 }
 
 pub(super) struct DatabaseView {
@@ -68,7 +91,13 @@ pub(super) struct DatabaseView {
     pub(super) shows_literals: bool,
     /// Whether the kit's copy of the screen may have literals or a plan.
     pub(super) has_drawn_literals: Cell<bool>,
+    /// Whether the pane was last drawn with room for only a few hints.
+    pub(super) is_narrow: Cell<bool>,
+    pub(super) marked: MarkedSessions,
     pub(super) pending: Option<PendingCommand>,
+    pub(super) batch: Option<Batch>,
+    /// Whether the page of the latest deadlock is requested, and not yet shown.
+    pub(super) awaits_deadlock: bool,
     pub(super) alerts: Option<Alerts>,
     pub(super) updated_at: Instant,
 }
@@ -123,7 +152,11 @@ impl DatabaseView {
             databases: Vec::new(),
             shows_literals: false,
             has_drawn_literals: Cell::new(false),
+            is_narrow: Cell::new(false),
+            marked: MarkedSessions::default(),
             pending: None,
+            batch: None,
+            awaits_deadlock: false,
             updated_at: Instant::now(),
         }
     }
@@ -169,6 +202,7 @@ impl DatabaseView {
         }
         self.version += 1;
         let sessions = value(&snapshot.sessions).cloned().unwrap_or_default();
+        self.marked.retain(&sessions);
         self.queues = LockQueues::new(sessions, &snapshot.verdict);
         if let Some(server) = snapshot.server.as_ref().filter(|server| server.product != self.product) {
             self.product = server.product;
@@ -205,6 +239,7 @@ impl DatabaseView {
     fn monitor_view(&self, tab: usize) -> MonitorView {
         match tab {
             _ if self.source.is_past() => MonitorView::Sessions,
+            _ if self.awaits_deadlock => MonitorView::Deadlock,
             STATEMENTS if self.product != Product::PgBouncer => MonitorView::Statements,
             REPLICATION => MonitorView::Replication,
             TABLES => MonitorView::Tables {
@@ -220,8 +255,23 @@ impl DatabaseView {
             idle_counts: &self.snapshot().idle,
             unfolded: &self.unfolded,
             selected: self.cursor.session,
+            marked: &self.marked,
             shows_literals: self.shows_literals,
         }
+    }
+
+    /// Returns the client's service for a session, and otherwise the server's own.
+    pub(super) fn row_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
+        if let Some(session) = cx.selected().and_then(Item::typical_session) {
+            let origin = session.origin.as_ref()?;
+            // The label after the service's name belongs to this one connection.
+            let name = origin.name.split(" (").next().unwrap_or_default();
+            return Some(SelectedService::new(ServiceRef::Local(origin.service.clone()?)).with_name(name));
+        }
+        let Target::Local(server) = self.source.target()? else {
+            return None;
+        };
+        Some(SelectedService::new(ServiceRef::Local(server.service.clone())).with_name(&server.name))
     }
 
     /// Returns the verdict in a few words, with its mark.
@@ -274,23 +324,33 @@ impl View for DatabaseView {
     fn update(&mut self, cx: &mut Context<Self>) {
         self.updated_at = Instant::now();
         self.receive(cx);
+        self.poll_deadlock(cx);
         self.source.show(self.monitor_view(cx.main_tab()));
         self.follow_new_blocker(cx);
         self.poll_command(cx);
+        self.poll_batch(cx);
     }
 
-    /// Returns the client's service for a session, and otherwise the server's own.
     fn selected_service(&self, cx: &Context<Self>) -> Option<SelectedService> {
-        if let Some(session) = cx.selected().and_then(Item::typical_session) {
-            let origin = session.origin.as_ref()?;
-            // The label after the service's name belongs to this one connection.
-            let name = origin.name.split(" (").next().unwrap_or_default();
-            return Some(SelectedService::new(ServiceRef::Local(origin.service.clone()?)).with_name(name));
+        let service = OMITTED_VERBS
+            .into_iter()
+            .fold(self.row_service(cx)?, SelectedService::without);
+        Some(if self.has_few_hints(cx) {
+            service.with_own_key(ServiceVerb::OpenTab, "")
+        } else {
+            service
+        })
+    }
+
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        if self.batch.as_mut().is_some_and(Batch::stop) {
+            return true;
         }
-        let Target::Local(server) = self.source.target()? else {
-            return None;
-        };
-        Some(SelectedService::new(ServiceRef::Local(server.service.clone())).with_name(&server.name))
+        let has_marks = cx.tab() == SESSIONS && !self.marked.is_empty();
+        if has_marks {
+            self.clear_marks();
+        }
+        has_marks
     }
 
     fn rows(&self, tab: usize) -> Vec<Row<Item>> {
@@ -326,6 +386,14 @@ impl View for DatabaseView {
         // The cursor also changes rows when its own has gone.
         let is_still_listed = cx.rows().iter().any(|row| Some(&row.key) == previous.as_ref());
         self.cursor.has_moved |= is_still_listed && previous != self.cursor.key;
+        let was_ended = self.cursor.session.is_some_and(|id| self.cursor.ended.contains(&id));
+        if is_still_listed {
+            let is_pick = previous != self.cursor.key || cx.is_detail_open();
+            self.cursor.needs_pick &= !is_pick;
+        } else if was_ended {
+            self.cursor.needs_pick = true;
+            cx.close_detail();
+        }
         self.cursor.session = match cx.selected() {
             Some(Item::Session(shown)) => Some(shown.session().id),
             _ => None,
@@ -392,7 +460,7 @@ impl RowHooks for DatabaseView {
 impl FilterHooks for DatabaseView {
     fn filter_help(&self, tab: usize) -> &'static str {
         match tab {
-            SESSIONS => "word, user:app, client:shop, state:active, seconds>5, -term \u{b7} Tab completes",
+            SESSIONS => "word, pid:42, user:app, client:shop, state:active, seconds>5 \u{b7} Tab completes",
             _ => FilterPrompt::HELP,
         }
     }

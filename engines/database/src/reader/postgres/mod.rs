@@ -1,6 +1,6 @@
 //! Observes PostgreSQL 10 and later.
 
-pub(super) mod sessions;
+pub(crate) mod sessions;
 
 use std::time::{Duration, Instant};
 

@@ -19,15 +19,25 @@ use crate::{
 
 const MAX_LOCKS: usize = 60_000;
 
-/// A statement is in the encoding of its own database, so it is sent as escaped bytes. Otherwise one in Latin-1 could
-/// fail the whole reply. `date_part` is cheaper than `extract`, which gives a `numeric` since PostgreSQL 14.
+/// Selects the start of the column `query` for [`unescape`].
+///
+/// A statement may be in the encoding of its own database, so it is sent as escaped bytes. Otherwise one in Latin-1
+/// could fail the whole reply.
+macro_rules! escaped_query {
+    () => {
+        "encode(substr(replace(query, chr(92), chr(92) || chr(92))::bytea, 1, 2048), 'escape') AS query"
+    };
+}
+pub(crate) use escaped_query;
+
+/// `date_part` is cheaper than `extract`, which gives a `numeric` since PostgreSQL 14.
 macro_rules! activity {
     ($condition:literal) => {
         concat!(
             "SELECT pid AS id, usename AS login, datname AS db, application_name AS application, \
-             host(client_addr) || ':' || client_port AS address, state, \
-             encode(substr(replace(query, chr(92), chr(92) || chr(92))::bytea, 1, 2048), 'escape') AS query, \
-             date_part('epoch', now() - state_change) AS seconds, \
+             host(client_addr) || ':' || client_port AS address, state, ",
+            escaped_query!(),
+            ", date_part('epoch', now() - state_change) AS seconds, \
              date_part('epoch', now() - xact_start) AS transaction_seconds, \
              CASE WHEN state_change > now() - interval '0.3 s' THEN date_part('epoch', state_change - query_start) END \
              AS last_seconds, wait_event_type || ':' || wait_event AS wait, backend_xid AS xid, ",
@@ -154,7 +164,7 @@ fn session(row: &Row, statements: &mut StatementCache) -> Session {
 }
 
 /// Decodes the `escape` format, which doubles a backslash and has three octal digits for a byte beyond ASCII.
-fn unescape(escaped: &str) -> String {
+pub(crate) fn unescape(escaped: &str) -> String {
     let mut bytes = Vec::with_capacity(escaped.len());
     let mut rest = escaped;
     while let Some((plain, escape)) = rest.split_once('\\') {

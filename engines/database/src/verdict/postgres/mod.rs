@@ -203,7 +203,20 @@ fn upkeep(seen: &Observation) -> Vec<Fault> {
             .with_advice(text!("Next: end old transactions, and run vacuumdb --all.")),
         );
     }
-    for (counter, cause) in [("deadlocks", "deadlocks"), ("conflicts", "conflicts with recovery")] {
+    for (counter, cause, advice) in [
+        (
+            "deadlocks",
+            "deadlocks",
+            text!(
+                "Next: read the statements in the server's log; qd db deadlock, or K in the database pane, shows how."
+            ),
+        ),
+        (
+            "conflicts",
+            "conflicts with recovery",
+            text!("Next: read the statements in the server's log."),
+        ),
+    ] {
         if seen.status.delta(counter) > 0.0 {
             found.push(
                 Fault::warning(
@@ -216,7 +229,7 @@ fn upkeep(seen: &Observation) -> Vec<Fault> {
                     "pg_stat_database counted {} meanwhile.",
                     seen.status.delta(counter)
                 ))
-                .with_advice(text!("Next: read the statements in the server's log.")),
+                .with_advice(advice),
             );
         }
     }

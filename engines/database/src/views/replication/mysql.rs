@@ -6,8 +6,8 @@ use crate::{
     model::{LinkKind, Replication, ReplicationLink},
     reader::mysql::{sources, variables},
     row::Row,
-    verdict::{quote_io_error, replication_error_meaning},
-    views::{amount, count},
+    verdict::{COORDINATOR_PREFIX, locate_sql_error, quote_io_error, replication_error_meaning},
+    views::{amount, count, unless_refused},
 };
 
 const READ_ONLY_VARIABLES: [&str; 3] = ["read_only", "super_read_only", "innodb_read_only"];
@@ -16,8 +16,13 @@ const READ_ONLY_VARIABLES: [&str; 3] = ["read_only", "super_read_only", "innodb_
 const REPLICAS: &str = "SELECT host, user, state FROM information_schema.PROCESSLIST \
     WHERE command IN ('Binlog Dump', 'Binlog Dump GTID') ORDER BY host LIMIT 500";
 
+const WORKER_ERRORS: &str = "SELECT channel_name, last_error_number AS last_sql_errno, \
+    last_error_message AS last_sql_error FROM performance_schema.replication_applier_status_by_worker \
+    WHERE last_error_number <> 0 LIMIT 500";
+
 pub(super) fn read(client: &mut Client) -> Result<Replication> {
-    let sources = sources(client)?;
+    let mut sources = sources(client)?;
+    add_worker_errors(client, &mut sources)?;
     let variables = variables(client)?;
     let is_read_only = READ_ONLY_VARIABLES.into_iter().any(|name| variables.is_on(name));
     let mut links = Vec::from_iter(sources.iter().map(source));
@@ -27,6 +32,26 @@ pub(super) fn read(client: &mut Client) -> Result<Replication> {
         is_read_only,
         links,
     })
+}
+
+/// Replaces the message of MySQL's coordinator with that of its worker, which also names the table and the key.
+fn add_worker_errors(client: &mut Client, sources: &mut [Row]) -> Result<()> {
+    let is_summary = |source: &Row| source.text("last_sql_error").starts_with(COORDINATOR_PREFIX);
+    if !sources.iter().any(is_summary) {
+        return Ok(());
+    }
+    let workers = unless_refused(client.query(WORKER_ERRORS))?.unwrap_or_default();
+    for source in sources.iter_mut().filter(|source| is_summary(source)) {
+        let is_same_error = |worker: &&Row| {
+            ["channel_name", "last_sql_errno"]
+                .iter()
+                .all(|name| worker.text(name) == source.text(name))
+        };
+        if let Some(worker) = workers.iter().find(is_same_error) {
+            *source = source.iter().chain(worker.iter()).collect();
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether both threads were stopped without an error, as when a replica is promoted and keeps its source.
@@ -68,9 +93,12 @@ fn source(row: &Row) -> ReplicationLink {
 
 fn last_error(row: &Row) -> Option<String> {
     if let Some(code @ 1..) = count(row, "last_sql_errno") {
-        // The message quotes rows and statements without escaping them, so only its code is safe to show.
+        // The message quotes rows and statements without escaping them, so it is never shown whole.
         let meaning = replication_error_meaning(row.text("last_sql_errno"));
-        return Some(format!("SQL thread: error {code}{meaning}"));
+        let place = locate_sql_error(row)
+            .map(|place| format!(": {place}"))
+            .unwrap_or_default();
+        return Some(format!("SQL thread: error {code}{meaning}{place}"));
     }
     let code = count(row, "last_io_errno").filter(|code| *code > 0)?;
     Some(match quote_io_error(row) {
@@ -125,7 +153,10 @@ mod tests {
         let link = source(&status(
             "last_sql_errno=1062|last_sql_error=Duplicate entry 'plum' for key 'name'",
         ));
-        assert_eq!(link.error.as_deref(), Some("SQL thread: error 1062 (duplicate entry)"));
+        assert_eq!(
+            link.error.as_deref(),
+            Some("SQL thread: error 1062 (duplicate entry): key name")
+        );
         let link = source(&status(
             "last_io_errno=2003|last_io_error=Can't connect to server on 'db1'",
         ));

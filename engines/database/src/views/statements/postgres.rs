@@ -8,6 +8,7 @@ use super::counters::CounterSet;
 use crate::{
     Result,
     connection::Client,
+    reader::postgres::sessions::{escaped_query, unescape},
     row::Row,
     views::{only_row, unless_refused},
 };
@@ -115,13 +116,18 @@ impl Extension {
     }
 
     /// Returns `id` and `query` of these statements.
+    ///
+    /// The extension converts a text to the encoding of the client's database, but not if that is `SQL_ASCII`.
     pub(super) fn texts(&self, client: &mut Client, ids: &[&str]) -> Result<Vec<Row>> {
         let numbers = ids.iter().filter_map(|id| id.parse::<i64>().ok());
         let list = Vec::from_iter(numbers.map(|id| id.to_string())).join(",");
-        client.execute_unchecked(&format!(
-            "SELECT DISTINCT ON (queryid) queryid AS id, left(query, 2048) AS query \
+        let rows = client.execute_unchecked(&format!(
+            "SELECT DISTINCT ON (queryid) queryid AS id, {} \
              FROM {}.pg_stat_statements(true) WHERE queryid = ANY ('{{{list}}}'::bigint[])",
+            escaped_query!(),
             self.schema
-        ))
+        ))?;
+        let unescaped = |row: &Row| Row::from_iter([("id", row.text("id")), ("query", &unescape(row.text("query")))]);
+        Ok(rows.iter().map(unescaped).collect())
     }
 }

@@ -1,5 +1,7 @@
 //! Draws the pane on made-up samples.
 
+mod endings;
+mod exports;
 mod sessions;
 mod states;
 

@@ -15,8 +15,8 @@ fn a_chain_of_locks_fits_a_small_screen_with_the_cursor_on_its_blocker() {
             "└ 4290 migrate waits for orders 48s alter table",
             "└ ▸ 4 × shop waits for orders 44s select id",
             "▸ 3 idle shop 2, receipts 1",
-            "lock 5.0",
-            "4211 blocks 5 sessions · D terminates it",
+            "peak 5",
+            "lock 5.0 █ ✗ 5 sessions wait for a lock · 4211 blocks 5 sessions · D terminates it",
         ],
     );
     assert_eq!(console.selected(), "4211");
@@ -56,9 +56,9 @@ fn a_new_queue_takes_the_cursor_only_until_the_user_moves_it() {
 }
 
 #[test]
-fn groups_unfold_and_are_never_ended_as_a_whole() {
+fn groups_unfold() {
     let mut console = locked_console();
-    assert_shows(&console.press("j j D"), &["several sessions; x unfolds it"]);
+    console.press("j j");
     assert_shows(
         &console.press("Enter"),
         &["4 × shop", "4301 shop", "4304 shop", "3 idle"],
@@ -83,7 +83,7 @@ fn filters_sorting_and_exports_see_the_folded_sessions() {
         console.draw();
         assert_eq!(console.keys(), expected, "{filter}");
     }
-    console.press("Esc L");
+    console.press("Esc");
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("sessions.jsonl");
     assert_shows(
@@ -167,14 +167,15 @@ fn literals_and_plans_reach_only_the_screen() {
     assert!(console.press("L").contains(LITERAL));
     let texts = |pane: &dyn Pane| [pane.screen_text(), pane.full_text(), pane.copy_text(), pane.status()].concat();
     assert!(texts(&console.pane).contains("4211") && !texts(&console.pane).contains(LITERAL));
-    console.press("y");
+    assert_shows(&console.press("y"), &["literals are not copied; E exports them"]);
+    console.press("L y");
     let copied = console.pane.take_events().into_iter().find_map(|event| match event {
         PaneEvent::Clipboard(bytes) => String::from_utf8(bytes).ok(),
         _ => None,
     });
     assert_eq!(copied.as_deref(), Some("update orders set note = ?"));
 
-    assert!(!console.press("L").contains(LITERAL));
+    assert!(!console.draw().contains(LITERAL));
     let plan = Reply::Plan(Ok(vec![format!("Filter: (note = '{LITERAL}')")]));
     console.pane.view.show_plan(4211, plan, &mut console.pane.cx);
     assert!(console.draw().contains(LITERAL));
@@ -184,6 +185,64 @@ fn literals_and_plans_reach_only_the_screen() {
         .input(&InputEvent::Key(KeyEvent::new(qd_tty::Key::Esc, qd_tty::Mods::empty())));
     assert!(!texts(&console.pane).contains(LITERAL));
     assert_eq!(console.draw(), Pane::screen_text(&console.pane));
+}
+
+#[test]
+fn a_small_pane_hints_at_terminate_and_has_no_verbs_of_the_client() {
+    let mut console = locked_console();
+    let hints = console.pane.hints();
+    assert_eq!([hints[0].0.as_str(), hints[1].0.as_str()], ["/", "D"]);
+    console.draw_at(Size::new(160, 40));
+    let keys = Vec::from_iter(console.pane.hints().into_iter().map(|(key, _)| key));
+    assert_eq!(keys[..4], ["Enter", "/", "J", "D"]);
+    assert!(!console.pane.actions().iter().any(|spec| spec.label.contains("restart")));
+}
+
+#[test]
+fn the_summary_and_a_group_count_all_sessions() {
+    let mut console = Console::new();
+    console.sample(healthy(vec![active(7, "psql", "select 1", 9.0)]));
+    let mut open = idle(9, "shop");
+    open.transaction_seconds = Some(3.0);
+    let sessions = vec![
+        idle(7, "psql"),
+        idle(8, "shop"),
+        open,
+        active(10, "shop", "select 1", 1.0),
+    ];
+    assert_shows(
+        &console.sample(healthy(sessions)),
+        &["7 psql (app) idle", "▸ 2 idle", "1 active, 2 idle, 1 in a transaction"],
+    );
+    assert_shows(&console.press("G Enter"), &["2 sessions, idle", "1 psql", "1 shop"]);
+}
+
+#[test]
+fn pid_filters_the_sessions_of_mariadb_too() {
+    let mut snapshot = locked(chain_sessions());
+    snapshot.server.as_mut().unwrap().product = Product::MariaDb;
+    let mut console = Console::new();
+    console.sample(snapshot);
+    console.press("/ pid:4303 Enter");
+    assert_eq!(console.keys(), ["4303"]);
+}
+
+#[test]
+fn the_details_of_other_sessions_follow_the_literals() {
+    let mut console = locked_console();
+    let wide = Size::new(120, 30);
+    console.press("j Enter");
+    assert_shows(&console.draw_at(wide), &["blocks 4301", "where id = ?"]);
+    console.press("L");
+    assert_shows(&console.draw_at(wide), &["blocks 4301", "where id = 4301"]);
+}
+
+#[test]
+fn a_plan_that_timed_out_names_the_key_to_retry() {
+    let mut console = locked_console();
+    let reply = Reply::Plan(Err(DatabaseError::TimedOut));
+    console.pane.view.show_plan(4211, reply, &mut console.pane.cx);
+    assert_shows(&console.draw(), &["cannot explain it: timed out; P tries again"]);
 }
 
 #[test]

@@ -82,9 +82,17 @@ fn a_view_that_cannot_be_read_shows_its_cause_and_remedy() {
 fn a_named_server_asks_for_its_password_without_showing_it() {
     let login = Login::parse("postgres://app@db.example.org/shop").unwrap();
     let mut console = Console::with_target(Target::Named(login));
+    console.sample(healthy(Vec::new()));
+    assert!(
+        !console
+            .pane
+            .actions()
+            .iter()
+            .any(|spec| spec.label.contains("password"))
+    );
     assert_shows(
         &console.sample(failed(&DatabaseError::PasswordRequired)),
-        &["Press Enter to type the password"],
+        &["does not get a password from a URL", "Press Enter to type the password"],
     );
     let screen = console.press(&format!("Enter {LITERAL}"));
     assert!(screen.contains("\npassword:") && !screen.contains(LITERAL), "{screen}");
@@ -140,6 +148,10 @@ fn a_blocker_that_is_only_inferred_is_marked_as_such() {
         "4211 is the likely blocker",
     ];
     assert_shows(&console.sample(locked(sessions)), &expected);
+    assert_shows(
+        &console.press("D"),
+        &["only infers that it is the blocker", "5 sessions"],
+    );
 }
 
 #[test]
@@ -267,4 +279,17 @@ fn thousands_of_sessions_are_rebuilt_only_for_a_new_sample_and_fit_any_size() {
     }
     console.press("j G");
     assert_eq!((console.pane.cx.rows().as_ptr(), console.keys().len()), (rows, 5004));
+}
+
+#[test]
+fn the_deadlock_page_opens_once_its_reading_has_arrived() {
+    let mut console = locked_console();
+    assert!(!console.press("K").contains("no deadlock"));
+    let report = Arc::new(qd_database::model::DeadlockReport::NoneDetected);
+    let screen = console.sample(Snapshot {
+        deadlock: Reading::Read(qd_kit::now().at, report),
+        ..healthy(Vec::new())
+    });
+    assert_shows(&screen, &["latest deadlock", "has detected no deadlock"]);
+    assert!(!console.pane.view.awaits_deadlock);
 }
