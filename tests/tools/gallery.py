@@ -3,8 +3,8 @@
 
 Usage: QD=target/release/qd tests/tools/gallery.py [SCENE…]
 Needs root, tmux, nginx, curl, sshd, faketime, PostgreSQL, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in
-namespaces of its own. The VM needs a static busybox and KVM or QEMU, and the guests need libvirt. Both need in GUEST the absolute path of the
-directory that tests/guest/build fills.
+namespaces of its own. The VM needs a static busybox and KVM or QEMU, and the guests need libvirt. Both need in GUEST the absolute
+path of the directory that tests/guest/build fills.
 """
 
 import contextlib
