@@ -166,6 +166,7 @@ def redis() -> None:
 
 
 def database() -> None:
+    del os.environ["QD_TEST_MACHINE"]
     shell("mount -t tmpfs none /run")
     server = Postgres.create(postgreslib.debian_programs(), None, 100)
     server.sql("create table orders as select n as id, n * 10 as total, 'paid' as state from generate_series(1, 1000) n;"
@@ -174,7 +175,7 @@ def database() -> None:
     receipts.send("select pg_sleep(90);")
     with console('pane kind="db"') as terminal:
         terminal.wait("healthy")
-        report.execute("begin; select * from orders where state = 'open';")
+        report.send("begin; select * from orders where state = 'open';")
         time.sleep(20)
         migrate.send("alter table orders add column note text;")
         for client in shop[:4]:
