@@ -29,15 +29,15 @@ PROGRAMS = {
 CHECKS: list[Callable[[Database], None]] = [
     sessionlib.check_healthy, sessionlib.check_reused_id, sessionlib.check_changed_session, sessionlib.check_locks, sessionlib.check_cancel,
     sessionlib.check_control_characters, loginlib.check_logins, loginlib.check_tls, viewlib.check_statements, viewlib.check_tables,
-    viewlib.check_pgbouncer, panelib.check_incident, panelib.check_plan, panelib.check_root_view, panelib.check_one_connection,
-    sessionlib.check_used_up_connections, sessionlib.check_hang, viewlib.check_replication,
+    viewlib.check_pgbouncer, panelib.check_incident, panelib.check_marks, panelib.check_plan, panelib.check_root_view,
+    panelib.check_one_connection, sessionlib.check_used_up_connections, sessionlib.check_hang, viewlib.check_replication,
 ]
 # The checks that a product runs only on request, because another product's run covers the same code of qd.
 LEFT_OUT = {
     "postgres": (),
-    "postgres18": ("pgbouncer", "incident", "root_view", "one_connection", "hang"),
-    "mariadb": ("pgbouncer", "incident", "plan", "root_view"),
-    "mysql": ("pgbouncer", "incident", "plan", "root_view", "one_connection", "hang"),
+    "postgres18": ("pgbouncer", "incident", "marks", "root_view", "one_connection", "hang"),
+    "mariadb": ("pgbouncer", "incident", "marks", "plan", "root_view"),
+    "mysql": ("pgbouncer", "incident", "marks", "plan", "root_view", "one_connection", "hang"),
 }
 
 

@@ -90,6 +90,22 @@ def check_incident(server: Database) -> None:
     check_bundle(bundle, locked_at, tree)
 
 
+def check_marks(server: Database) -> None:
+    """Ends the sessions that a filter lists, after one question."""
+    with Session() as terminal, server.connect("receipts") as bystander, lock_chain(server, 0) as chain:
+        open_pane(terminal, f"service={server.port}")
+        terminal.wait(tree_pattern(chain))
+        terminal.keys("/")
+        terminal.type("client:report OR client:migrate OR client:shop")
+        terminal.wait(r"\] 3/4")
+        terminal.keys("V", "D")
+        terminal.wait("Terminate 3 sessions")
+        terminal.keys("y")
+        terminal.wait("terminated 3 sessions")
+        clients = chain.report, chain.migrate, chain.shop, bystander
+        checks.equal("only the marked sessions have ended", [client.read_id() for client in clients], [None, None, None, bystander.id])
+
+
 def check_write_up(text: str, blocker: int | None) -> None:
     for part, pattern in {
         "blocker": f"The blocker is session {blocker} of report",

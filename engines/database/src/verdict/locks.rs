@@ -230,7 +230,7 @@ fn name_holder(
                 quoted(&holder.user)
             ))
             .with_advice(text!(
-                "Next: let that client finish, or run {}, which rolls its transaction back.",
+                "Next: let that client finish, or end it in `qd db` or with {}, which rolls its transaction back.",
                 command
             )),
     )
