@@ -9,7 +9,7 @@ use qd_database::{
     monitor::is_login_error,
 };
 use qd_kit::{
-    ActionSpec, Context, DialogHooks, InputError, Line, PaneEvent, Prompt,
+    ActionSpec, Context, Line, PaneEvent, Prompt,
     guard::{self, Access},
     verbs::ServiceVerb,
 };
@@ -106,7 +106,7 @@ impl DatabaseView {
         cx.tab() == SESSIONS && self.literals_reason().is_none()
     }
 
-    fn literals_choice(&self, cx: &Context<Self>) -> export::Literals {
+    pub(super) fn literals_choice(&self, cx: &Context<Self>) -> export::Literals {
         match (self.has_literals(cx), self.shows_literals) {
             (false, _) => export::Literals::Unavailable,
             (true, false) => export::Literals::Hidden,
@@ -352,24 +352,6 @@ impl DatabaseView {
                 cx.prompt(Prompt::new("password: ", "", help).secret(), Action::EnterPassword);
             }
             Action::Reconnect => self.source.engine().ok_or(PAST)?.restart(),
-        }
-        Ok(())
-    }
-}
-
-impl DialogHooks for DatabaseView {
-    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
-        match (action, self.source.target()) {
-            (Action::Export, _) if text.trim().is_empty() => return Err("enter a file name".into()),
-            (Action::Export, _) => {
-                let message = export::write(cx.rows(), text, self.literals_choice(cx))?;
-                cx.info(message);
-            }
-            (Action::EnterPassword, Some(Target::Named(login))) => {
-                let target = Target::Named(login.clone().with_password(text));
-                self.source.log_in(target).map_err(String::from)?;
-            }
-            _ => {}
         }
         Ok(())
     }

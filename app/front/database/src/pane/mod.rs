@@ -20,6 +20,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod view;
+mod view_hooks;
 
 use qd_database::{
     connection::{Login, Target},

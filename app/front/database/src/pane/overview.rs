@@ -8,7 +8,7 @@ use qd_database::{
     model::{Pool, StatementSource},
     verdict::{Fault, Health},
 };
-use qd_kit::{Canvas, Context, Line, OverviewHooks, TableAreas, format, indent, line, row_at};
+use qd_kit::{Canvas, Context, Line, TableAreas, format, indent, line, row_at};
 use qd_tty::Rect;
 use qd_ui::Role;
 
@@ -215,12 +215,8 @@ impl DatabaseView {
     }
 }
 
-impl OverviewHooks for DatabaseView {
-    fn metrics(&self, _: &Context<Self>) -> Vec<String> {
-        Vec::from_iter(graph::sparkline(&self.source))
-    }
-
-    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
+impl DatabaseView {
+    pub(super) fn draw_overview(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
         // This is not called while a page is open, so no plan is on the screen any more.
         self.has_drawn_literals.set(self.shows_literals);
         self.is_narrow.set(area.w < MIN_WIDTH_FOR_ALL_HINTS);

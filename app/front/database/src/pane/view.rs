@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::HashSet, sync::Arc, time::Instant};
 
-use qd_core::{Handle, TimeContext, Timestamp};
+use qd_core::Handle;
 use qd_database::{
     DatabaseError,
     connection::Target,
@@ -11,8 +11,7 @@ use qd_database::{
     monitor::View as MonitorView,
 };
 use qd_kit::{
-    ActionSpec, Context, Detail, FilterHooks, FilterPrompt, Line, Row, RowHooks, Tab, TimeHooks, View, ViewHooks,
-    format,
+    ActionSpec, Context, Detail, Line, Row, Tab, View, ViewHooks, format,
     guard::Access,
     service::ServiceRef,
     verbs::{SelectedService, ServiceVerb},
@@ -249,7 +248,7 @@ impl DatabaseView {
         }
     }
 
-    fn session_rows(&self) -> SessionRows<'_> {
+    pub(super) fn session_rows(&self) -> SessionRows<'_> {
         SessionRows {
             queues: &self.queues,
             idle_counts: &self.snapshot().idle,
@@ -291,7 +290,7 @@ impl View for DatabaseView {
     type Item = Item;
     type Action = Action;
     const KIND: &'static str = KIND.name;
-    const HOOKS: ViewHooks<Self> = ViewHooks::NONE.rows().filter().time().overview().dialog();
+    const HOOKS: ViewHooks<Self> = super::view_hooks::HOOKS;
 
     fn title(&self, cx: &Context<Self>) -> String {
         let title = format!("store \u{25b8} {}", self.source.name());
@@ -448,32 +447,5 @@ impl View for DatabaseView {
     fn summary(&self, cx: &Context<Self>) -> Option<Line> {
         let is_bare = cx.is_compact() && cx.main_tab() == SESSIONS;
         (!is_bare).then(|| self.summary_line(cx))
-    }
-}
-
-impl RowHooks for DatabaseView {
-    fn flat_rows(&self, tab: usize) -> Option<Vec<Row<Item>>> {
-        (tab == SESSIONS).then(|| self.session_rows().flat())
-    }
-}
-
-impl FilterHooks for DatabaseView {
-    fn filter_help(&self, tab: usize) -> &'static str {
-        match tab {
-            SESSIONS => "word, pid:42, user:app, client:shop, state:active, seconds>5 \u{b7} Tab completes",
-            _ => FilterPrompt::HELP,
-        }
-    }
-}
-
-impl TimeHooks for DatabaseView {
-    fn present(&self) -> TimeContext {
-        let end = self.source.end_of_recording();
-        end.map_or_else(qd_kit::now, TimeContext::local)
-    }
-
-    fn selected_time(&self, _: &Context<Self>) -> Option<Timestamp> {
-        let time = self.snapshot().time;
-        (time != Timestamp::default()).then_some(time)
     }
 }
