@@ -176,6 +176,12 @@ def check_plan(server: Database) -> None:
                 terminal.keys("Escape")
                 wait_until_gone(terminal, "plan of session")
             server.end_clients()
+        with subprocess.Popen([*server.admin_command(), "select pg_sleep(600) from items"], stderr=subprocess.DEVNULL):
+            terminal.wait(r"▌ *\d+ .*pg_sleep\(\?\) from items *│")
+            terminal.keys("P")
+            page = terminal.wait("(?<!the )plan of session").string
+            checks.check("a superuser's statement is not planned on a path with others' objects", "other roles own objects" in page, page)
+            server.sql("select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'")
 
 
 def check_root_view(server: Database) -> None:

@@ -63,7 +63,9 @@ fn has_database_password(server: &str) -> bool {
 /// Returns whether the text before a `=` ends with a parameter for a password, whose name may be percent-encoded.
 fn ends_with_password_name(text: &str) -> bool {
     let name = percent_decode_str(text).decode_utf8_lossy().trim_end().to_lowercase();
-    ["password", "pass", "pwd"].iter().any(|word| name.ends_with(word))
+    ["password", "passwd", "pass", "pwd"]
+        .iter()
+        .any(|word| name.ends_with(word))
 }
 
 /// Replaces the secrets in a location of Elasticsearch or OpenSearch, whose other options must stay.
@@ -163,6 +165,7 @@ mod tests {
             "postgres://db/shop?sslmode=require&password=plum",
             "host=db password = plum",
             "mysql://db/shop?pass=plum",
+            "mysql://db/shop?passwd=plum",
             "postgres://db/shop?pass%77ord=plum",
         ] {
             assert_eq!(redacted(url), PASSWORD_MASK, "{url}");

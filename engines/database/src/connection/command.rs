@@ -155,7 +155,10 @@ impl<'a> Invocation<'a> {
             environment.push(("MYSQL_TEST_LOGIN_FILE".to_owned(), NO_FILE.to_owned()));
             (program, self.mysql_arguments(is_mariadb), "MYSQL_PWD")
         } else {
-            ("psql", vec![self.connection_string()], "PGPASSWORD")
+            let mut arguments = vec![self.connection_string()];
+            // The TLS mode was chosen for a login without a password, so psql must not ask for one.
+            arguments.extend(self.password.is_none().then(|| "--no-password".to_owned()));
+            ("psql", arguments, "PGPASSWORD")
         };
         // An empty value hides an inherited password, which is for another server.
         environment.push((variable.to_owned(), self.password.unwrap_or_default().to_owned()));

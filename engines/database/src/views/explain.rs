@@ -21,6 +21,8 @@ const PLANNED_VERBS: [&str; 8] = [
 ];
 /// The first release with `GENERIC_PLAN`, as `server_version_num`.
 const GENERIC_PLAN_VERSION: f64 = 160_000.0;
+const SYSTEM_PATH: &str = "pg_catalog, pg_temp";
+const UNDEFINED_TABLE: &str = "42P01";
 const UNDEFINED_PARAMETER: &str = "42P02";
 const INVALID_CURSOR_DEFINITION: &str = "42P11";
 
@@ -33,6 +35,9 @@ const PRECONDITIONS: &str = "SELECT current_setting('server_version_num') AS ver
     pg_has_role(r.oid, 'MEMBER') AS member, \
     NOT r.rolsuper AND r.rolname <> session_user AS confined, \
     NOT pg_is_in_recovery() AND has_database_privilege(r.oid, current_database(), 'TEMP') AS confinable, \
+    r.rolsuper AND EXISTS (SELECT FROM pg_shdepend JOIN pg_roles o ON o.oid = refobjid, pg_database d \
+    WHERE deptype = 'o' AND NOT o.rolsuper AND datname = current_database() \
+    AND (dbid = d.oid OR classid = 'pg_database'::regclass AND objid = d.oid)) AS exposed, \
     coalesce((SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting \
     WHERE starts_with(setting, 'search_path=') AND setrole IN (0, r.oid) \
     AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) \
@@ -108,6 +113,9 @@ pub enum ExplainRefusal {
     /// The server is a standby, or the role may not create the temporary function that confines its code.
     #[error("the planner could run code of {0} with this login's rights; log in as {0} to explain it")]
     Unconfined(String),
+    /// It is a superuser's, and needs a search path on which other roles could have planted code.
+    #[error("other roles own objects here, so a superuser's statement is planned only if it names its tables' schemas")]
+    Unqualified,
     /// MySQL has a plan only while the statement runs.
     #[error("the server has a plan only for a query or change of rows that is still running")]
     NotRunning,
@@ -130,11 +138,15 @@ fn explain_text(client: &Client, session: &Session) -> Result<Vec<String>> {
     let facts = only_row(client.query_with(PRECONDITIONS, &[text, &session.user])?)?;
     let statement = explain_statement(text, &session.user, &facts)?;
     let plan = if facts.is_on("confined") { CONFINED_PLAN } else { PLAN };
-    match client.query_with(plan, &[&statement, &session.user, facts.text("path")]) {
+    // The session may have set a safe path. On another one, an ordinary role's objects could shadow the system's.
+    let is_exposed = facts.is_on("exposed");
+    let path = if is_exposed { SYSTEM_PATH } else { facts.text("path") };
+    match client.query_with(plan, &[&statement, &session.user, path]) {
         Ok(rows) => {
             let plan = only_row(rows.into_iter().filter(|row| row.has("qd.plan")).collect())?;
             Ok(plan.text("qd.plan").lines().map(str::to_owned).collect())
         }
+        Err(error) if is_exposed && error.code() == UNDEFINED_TABLE => Err(ExplainRefusal::Unqualified.into()),
         Err(error) if error.code() == UNDEFINED_PARAMETER => Err(ExplainRefusal::HasParameters.into()),
         Err(error) if error.code() == INVALID_CURSOR_DEFINITION => Err(ExplainRefusal::SeveralStatements.into()),
         Err(error) => Err(error),

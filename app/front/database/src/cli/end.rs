@@ -94,6 +94,7 @@ fn run_under_sudo(ending: Ending, id: u64, args: &EndArgs) -> Result<(), Failure
         .arg(qd_pane::executable())
         .args(["db", ending.as_str(), "--yes", "--print-record"])
         .args(args.expect.iter().map(|token| format!("--expect={token}")))
+        .args(args.server.local.then_some("--local"))
         .args(["--", &args.id])
         .args(server)
         .stderr(Stdio::inherit())

@@ -72,7 +72,10 @@ fn open_pane(cli: &Cli, args: &ServerArgs) -> Result<(), Failure> {
             if public != url {
                 output::print_stderr("the pane does not get the URL's password, and asks for it");
             }
-            Some(("url", Some(login.url_with_tls_settings(&public))))
+            Some((
+                "url",
+                Some(login.url_with_tls_settings(&login.url_with_options_of(&public))),
+            ))
         }
         (None, Ok(Target::Named(login))) => Some(("url", Some(login.url_with_tls_settings(&login.to_string())))),
         (_, Ok(Target::Local(server))) if server.may_use_credentials => Some(("service", Some(server.service))),

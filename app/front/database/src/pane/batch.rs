@@ -15,7 +15,7 @@ use qd_database::{
 use qd_kit::{Confirm, Context, Marks, format};
 use qd_os::text::escape_line;
 
-use super::{actions::Action, item::SessionRef, sessions::state_counts, view::DatabaseView};
+use super::{actions::Action, item::SessionRef, queue::QueueRole, sessions::state_counts, view::DatabaseView};
 use crate::cli::rights_advice;
 
 pub(super) const NEEDS_SUDO: &str = "this needs sudo, with which qd ends only one session at a time";
@@ -119,10 +119,15 @@ impl DatabaseView {
             effect(ending, &sessions),
             "A session that has changed since it was shown is left alone.".to_owned(),
         ];
-        // Waiters go before their blocker, whose end would let their statements run.
+        // Waiters go before their blocker, whose end would let their statements run. Behind an inferred one, all have depth 0.
         let entries = self.queues.entries.iter();
-        let depths = entries.map(|entry| (self.queues.sessions[entry.index].id, entry.depth));
-        let depths = HashMap::<u64, usize>::from_iter(depths);
+        let depths = entries.map(|entry| {
+            (
+                self.queues.sessions[entry.index].id,
+                (entry.role == QueueRole::Waiter, entry.depth),
+            )
+        });
+        let depths = HashMap::<u64, _>::from_iter(depths);
         sessions.sort_by_key(|session| Reverse(depths.get(&session.id)));
         let requests = sessions.iter().map(|session| EndRequest::from_session(ending, session));
         let action = Action::EndBatch(ending, requests.collect());

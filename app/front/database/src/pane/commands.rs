@@ -47,15 +47,19 @@ fn command_pane(title: &str, uses_sudo: bool, arguments: &[&str]) -> PaneSpec {
 }
 
 /// Describes the pane that repeats a request under sudo. The command asks again, since a pane can be rerun.
-pub(super) fn sudo_pane(request: &EndRequest, service: &str) -> PaneSpec {
+pub(super) fn sudo_pane(request: &EndRequest, service: &str, may_use_credentials: bool) -> PaneSpec {
     let verb = request.ending.as_str();
     let id = request.id.to_string();
     let expect = format!("--expect={}", request.token());
+    let mut arguments = vec![verb, "--sudo", &expect];
+    // Otherwise the name would send root's stored passwords to a server that nobody has chosen.
+    arguments.extend((!may_use_credentials).then_some("--local"));
+    arguments.extend(["--", &id, service]);
     command_pane(
         &format!("{verb} session {id}"),
         // The command starts sudo itself, so that it can record the result as this user.
         false,
-        &[verb, "--sudo", &expect, "--", &id, service],
+        &arguments,
     )
 }
 
@@ -202,7 +206,11 @@ impl DatabaseView {
             reply => matches!(reply, Reply::NeedsSudo),
         };
         if let Some(server) = local_server.filter(|_| lacks_rights) {
-            cx.emit(floating(sudo_pane(request, &server.service)));
+            cx.emit(floating(sudo_pane(
+                request,
+                &server.service,
+                server.may_use_credentials,
+            )));
             return cx.announce(Ok(format!("the {verb} needs sudo, so it continues in a pane")));
         }
         cx.announce(match reply {

@@ -167,6 +167,11 @@ impl Login {
         url::parse(url).map(|_| url::without_password(url))
     }
 
+    /// Returns its own URL, which has what variables and files have added, with the other parameters of the typed one.
+    pub fn url_with_options_of(&self, typed: &str) -> String {
+        url::with_parameters(&self.to_string(), &url::options(typed))
+    }
+
     /// Returns a URL with this login's TLS settings, for a process that has other variables and another directory.
     ///
     /// A mode that the user has not chosen is left out, since it depends on whether that process has a password.

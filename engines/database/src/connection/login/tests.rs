@@ -384,3 +384,13 @@ fn a_url_carries_the_tls_settings_of_the_variables_to_another_process() {
         assert_eq!(Login::parse_in(expected, &Recorded::new("")).unwrap(), login);
     }
 }
+
+#[test]
+fn a_url_for_another_process_has_the_server_that_the_variables_selected() {
+    let typed = "postgres:///shop?user=app&options=-cx%3D1";
+    let login = Login::parse_in(typed, &Recorded::new("PGHOST=staging PGPORT=5433")).unwrap();
+    assert_eq!(
+        login.url_with_options_of(typed),
+        "postgres://app@staging:5433/shop?options=-cx%3D1"
+    );
+}

@@ -79,6 +79,15 @@ pub(super) fn without_password(url: &str) -> String {
     public
 }
 
+/// Returns the encoded parameters of a URL that do not select its server, user or database.
+pub(super) fn options(url: &str) -> Vec<(&str, String)> {
+    const SELECTORS: [&str; 7] = ["host", "port", "socket", "protocol", "user", "dbname", "database"];
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let pairs = query.split('&').filter_map(|parameter| parameter.split_once('='));
+    let options = pairs.filter(|(name, _)| !SELECTORS.contains(&mysql::option_name(name).as_str()));
+    options.map(|(name, value)| (name, value.to_owned())).collect()
+}
+
 /// Returns a URL with these encoded parameters, in place of its own ones of the same meaning.
 pub(super) fn with_parameters(url: &str, added: &[(&str, String)]) -> String {
     let (start, query) = url.split_once('?').unwrap_or((url, ""));

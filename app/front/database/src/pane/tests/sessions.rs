@@ -135,11 +135,11 @@ fn a_terminate_carries_the_stamp_that_the_question_has_shown() {
 }
 
 #[test]
-fn the_command_under_sudo_expects_the_stamp_that_was_shown() {
+fn the_command_under_sudo_expects_the_shown_stamp_and_sends_no_password() {
     let request = EndRequest::from_session(Ending::Terminate, chain_sessions().last().unwrap());
-    let command = sudo_pane(&request, "postgresql@main.service").command.unwrap();
+    let command = sudo_pane(&request, "postgresql@main.service", false).command.unwrap();
     let expected = format!(
-        "db terminate --sudo --expect={} -- 4211 postgresql@main.service",
+        "db terminate --sudo --expect={} --local -- 4211 postgresql@main.service",
         request.token()
     );
     assert_eq!(command[1..].join(" "), expected);
