@@ -114,7 +114,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // A database's views describe the present, and its check and its changes have one result.
     (NO_TIME, "db, db sessions, db statements, db replication, db tables"),
     (NO_ROWS, "db check, db deadlock"),
-    (ALL, "db cancel, db terminate"),
+    (ALL, "db cancel, db terminate, db client"),
     // They print one answer about a time range.
     ("--filter", "why, fleet why"),
 ];
