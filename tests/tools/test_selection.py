@@ -84,7 +84,8 @@ class Reach(InRepository):
         for path, wanted in {
             "tests/real/kv/kv_kill.py": {"kv-kill"},
             "tests/real/build/buildlib.py": {"build-turbo", "build-random", "build-remote"},
-            "tests/real/lib/certlib.py": {"kv-redis", "kube-logs"},
+            "tests/real/lib/certlib.py": {"kv-redis", "kube-logs", "database-postgres", "database-postgres18",
+                                          "database-mariadb", "database-mysql"},
             "tests/real/host/outagelib/stage.py": {"outages"},
             "tests/real/logs/otlp.py": {"log-senders"},
             "tests/real/kv/tikv/Cargo.lock": {"tikv-client"},
