@@ -58,7 +58,7 @@ type State = (&'static str, &'static str);
 const EMPTY: &[State] = &[
     ("build path=empty", "nothing has run yet"),
     ("container endpoint=local", "0 containers"),
-    ("db", "choose a server"),
+    ("db", "was found on this machine"),
     ("diagnostics path=empty", "no Python files"),
     ("guests below=empty", "guest was found"),
     ("kernel file=empty.log", "no messages yet"),

@@ -48,8 +48,10 @@ pub struct ProcessInfo {
     pub fd_limit: Option<u64>,
     /// Whether it is a kernel thread.
     pub is_kernel_thread: bool,
-    /// The name of its application, if another one runs the same command. It is no part of the serialized layout, which
-    /// earlier releases have fixed: see [`Sample::applications`](crate::Sample::applications).
+    /// The name of its application, if another one runs the same command. One from its directory starts with `/`.
+    ///
+    /// It is no part of the serialized layout, which earlier releases have fixed:
+    /// see [`Sample::applications`](crate::Sample::applications).
     #[serde(skip)]
     pub application: Option<Arc<str>>,
 }

@@ -9,7 +9,7 @@ use qd_catalog::{Catalog, Role};
 use qd_diagnosis::{Entity, EntityKind};
 use qd_host_model::{Process, Sample, short_container_id};
 
-use crate::names::script;
+use crate::names::{has_generic_name, script};
 
 /// Ends a walk through parents if reused pids form a cycle.
 const MAX_TREE_DEPTH: usize = 64;
@@ -79,8 +79,16 @@ pub fn service_entity(sample: &Sample, process: &Arc<Process>, name_of: &dyn Fn(
     entity.instance = format!("{}-{:x}", main.ppid, hasher.finish() as u16);
     // The process of a stored finding lacks its application.
     let sampled = sample.process(main.id).unwrap_or(main);
-    if let Some(application) = sampled.info.application.as_deref() {
-        application.clone_into(&mut entity.name);
+    let Some(application) = sampled.info.application.as_deref() else {
+        return entity;
+    };
+    let directory = application.strip_prefix('/');
+    if directory.is_some() && !has_generic_name(main) {
+        // The directory may hold other programs too, so `shop.py` in two of them is two services with its own name.
+        application.hash(&mut hasher);
+        entity.instance = format!("{}-{:x}", main.ppid, hasher.finish() as u16);
+    } else {
+        directory.unwrap_or(application).clone_into(&mut entity.name);
         entity.instance.push_str(APPLICATION_SUFFIX);
     }
     entity

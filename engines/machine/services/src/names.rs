@@ -56,6 +56,12 @@ pub fn display_name<'a>(entity: &'a Entity, main: Option<&'a Process>) -> &'a st
         .unwrap_or(entity.short_name())
 }
 
+/// Returns whether a process's command does not name its application, as `node server.js` and `./main` do not.
+pub(crate) fn has_generic_name(process: &Process) -> bool {
+    let name = application(process).unwrap_or(process.info.display_name());
+    is_runtime(name) || ENTRY_POINTS.contains(&name) || Catalog::current().has_role(name, Role::ApplicationServer)
+}
+
 fn arguments(process: &Process) -> impl Iterator<Item = &str> + Clone {
     process.info.command.iter().flatten().skip(1).map(String::as_str)
 }

@@ -96,11 +96,11 @@ impl Origin {
         Self::Directory(kept)
     }
 
-    /// Returns the supervisor's name, or the shortest end of the directory that no other one has: `shop-backend`.
+    /// Returns the supervisor's name, or the shortest end of the directory that no other one has: `/shop-backend`.
     fn name_among(&self, all: &BTreeSet<&Self>) -> String {
         let parts = match self {
             Self::Supervised(name) => return name.clone(),
-            Self::Directory(parts) if parts.is_empty() => return "root".to_owned(),
+            Self::Directory(parts) if parts.is_empty() => return "/root".to_owned(),
             Self::Directory(parts) => parts,
         };
         let is_shared = |end: &[String]| {
@@ -110,7 +110,7 @@ impl Origin {
             })
         };
         let start = (0..parts.len()).rev().find(|start| !is_shared(&parts[*start..]));
-        parts[start.unwrap_or(0)..].join("-")
+        format!("/{}", parts[start.unwrap_or(0)..].join("-"))
     }
 }
 
@@ -266,7 +266,7 @@ mod tests {
 
     fn shown(entries: &[Entry]) -> Vec<&str> {
         let names = entries.iter().map(|entry| entry.process.info.application.as_deref());
-        names.map(|name| name.unwrap_or("-")).collect()
+        names.map(|name| name.unwrap_or("-").trim_start_matches('/')).collect()
     }
 
     #[test]

@@ -161,6 +161,24 @@ fn applications_with_one_command_and_parent_are_separate_services() {
 }
 
 #[test]
+fn a_directory_names_only_a_program_whose_command_does_not() {
+    for (command, expected) in [
+        ("node server.js", ["blog", "wiki"]),
+        ("python3 shop.py", ["shop", "shop"]),
+    ] {
+        let mut machine = Machine::default();
+        for (pid, directory) in [(11, "/blog"), (12, "/wiki")] {
+            machine.run(PID + pid, 1, command);
+            machine.listen(3000 + pid as u16).last_info().application = Some(directory.into());
+        }
+        let services = ServiceFinder::new(&machine.sample).list();
+        let mut names = Vec::from_iter(services.iter().map(|service| service.name()));
+        names.sort_unstable();
+        assert_eq!(names, expected);
+    }
+}
+
+#[test]
 fn a_supervised_program_keeps_its_name_while_its_twin_is_down() {
     let machine = supervising(&[(12, None)]);
     let services = ServiceFinder::new(&machine.sample).read_all(&SampleDetails::default());
