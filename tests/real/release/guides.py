@@ -263,7 +263,7 @@ def check_mention(command: str) -> None:
         if is_action or f"\n  {word}  " in text.partition("Commands:")[2]:
             path.append(word)
             text = help_text(*path)
-    assert "Commands:" not in text or path in ([], words, ["proxy"], ["logs"]), f"{command}: unknown subcommand"
+    assert "Commands:" not in text or path in ([], words, ["proxy"], ["logs"], ["db"]), f"{command}: unknown subcommand"
     for flag in re.findall(r"(?<= )--[a-z-]+", " " + " ".join(words)):
         assert flag in text or flag == "--help", f"{command}: unknown flag {flag}"
 
